@@ -13,9 +13,9 @@ from bench.core.analysis.periods import (
     active_faults,
     cluster_fault_periods,
     fault_periods,
-    last_right_s,
+    last_correct_s,
     likely_round,
-    with_lasting_strands,
+    with_permanent_strands,
 )
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
@@ -84,7 +84,7 @@ def recent_faults(
     periods = fault_periods(evidence.timeline) if with_applications else cluster_fault_periods(evidence)
     since_s -= aftermath_s(evidence) + evidence.restart_s
     faults = []
-    for period in with_lasting_strands(periods):
+    for period in with_permanent_strands(periods):
         is_recent = period.since_s <= until_s and since_s <= period.until_s
         concerns_nodes = not nodes or any(node in nodes for node in period.nodes)
         if is_recent and concerns_nodes:
@@ -208,7 +208,7 @@ def causes_since_s(result: CheckResult, evidence: Evidence) -> float:
     """Return the time from which faults may have led to the violation: its round's start, or else a recent time."""
     shown_s = result.since_s or result.at_s or evidence.end_s
     if result.verdict is Verdict.INVALID:
-        shown_s = last_right_s(result, shown_s)
+        shown_s = last_correct_s(result, shown_s)
     recent_since_s = shown_s - (aftermath_s(evidence) + evidence.restart_s)
     suspected_round = likely_round(result, evidence.records(RoundEnded))
     if suspected_round is None:
@@ -278,7 +278,7 @@ def _targets_in_same_state(period: Period, faults: Sequence[Period], at_s: float
 
 def _earlier_fault_notes(result: CheckResult, evidence: Evidence, at_s: float) -> Iterator[str]:
     """Yield notes on the faults active when a lost or much older cited request was sent, and on destroyed files."""
-    sent_s = last_right_s(result, at_s)
+    sent_s = last_correct_s(result, at_s)
     if result.verdict is Verdict.INVALID and (sent_s < at_s - AFTERMATH_S or result.anomaly in LOSSES):
         still_active = active_faults(evidence, at_s)
         ended = [line for line in active_faults(evidence, sent_s) if line not in still_active]

@@ -12,12 +12,12 @@ from typing import NamedTuple
 from msgspec import structs
 
 from bench.core.analysis.periods import (
-    LATE_PROOF_S,
+    STATUS_LAG_S,
     Period,
     cluster_fault_periods,
     fault_periods,
     likely_round,
-    with_lasting_strands,
+    with_permanent_strands,
 )
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
@@ -107,7 +107,7 @@ def _changes_at(op: Operation, evidence: Evidence) -> list[NodeChange]:
     """Return the restarts, resumes and role changes of the operation's node around that operation, in order."""
     since_s = op.invoked_s - JUST_S
     recorded = [change for change in _recoveries(op.node, evidence) if since_s <= change.at_s <= op.completed_s]
-    until_s = op.completed_s + LATE_PROOF_S
+    until_s = op.completed_s + STATUS_LAG_S
     polled = [change for change in _role_changes(op.node, evidence) if since_s <= change.at_s <= until_s]
     return sorted([*recorded, *polled])
 
@@ -160,7 +160,7 @@ def signature_of(result: CheckResult, evidence: Evidence, since_s: float, at_s: 
     is_outage = result.verdict is Verdict.OUTAGE
     own = _own_faults(result, evidence) if is_outage else []
     suspects = without_bystanders(result, evidence) if is_outage else evidence
-    periods = with_lasting_strands(cluster_fault_periods(suspects))
+    periods = with_permanent_strands(cluster_fault_periods(suspects))
     around = [period for period in periods if period.overlaps(since_s, at_s)]
 
     def unlikeliness(period: Period) -> tuple[bool, bool, int, bool]:
@@ -225,7 +225,7 @@ def _suspicion(result: CheckResult, evidence: Evidence) -> Callable[[Period], bo
         return None
     *earlier, read = cited
     # A poll may show the leader only a little after the read.
-    leader = _last_leader(evidence, read.completed_s + LATE_PROOF_S) or _last_leader(evidence, read.completed_s)
+    leader = _last_leader(evidence, read.completed_s + STATUS_LAG_S) or _last_leader(evidence, read.completed_s)
     own = _last_status(read.node, evidence, read.invoked_s)
     if leader is None or own is None:  # Without a leader, any node can contribute to a read.
         return None
@@ -266,7 +266,7 @@ def _without(cleared: list[Period], evidence: Evidence) -> Iterator[Record]:
                 yield structs.replace(record, targets=targets)
         elif isinstance(record, Triggered | UnsyncedDataLost):
             own = (period for period in cleared if period.target == record.node)
-            if not any(period.overlaps(record.at_s, record.at_s + LATE_PROOF_S) for period in own):
+            if not any(period.overlaps(record.at_s, record.at_s + STATUS_LAG_S) for period in own):
                 yield record
         else:
             yield record

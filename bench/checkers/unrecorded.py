@@ -49,7 +49,7 @@ def unless_explained(
     if rest is None:
         return _in_doubt(violation, earlier, RECORD)
     if rest.verdict.is_violation:
-        proof = check_again(lambda state: is_waived(state) or writes.cast_doubt_on(state))
+        proof = check_again(lambda state: is_waived(state) or writes.may_explain(state))
         if proof is not None and proof.verdict.is_violation:
             note = f"other clients sent {_summary(earlier)}, which cannot explain this"
             rest = replace(proof, notes=(*proof.notes, note)) if earlier else proof

@@ -24,7 +24,7 @@ from bench.core.analysis.periods import (
     cluster_fault_periods,
     down_periods,
     stall_periods,
-    with_lasting_strands,
+    with_permanent_strands,
 )
 from bench.core.evidence import Evidence
 from bench.core.operations import Access
@@ -55,7 +55,7 @@ def _undecided(evidence: Evidence) -> list[CheckResult]:
     end_s = evidence.end_s
     if any(evidence.records(RecoveryBegan)) or active_faults(evidence, end_s):
         return []
-    starts_s = views.with_starts(evidence.timeline, Membership.of(evidence).with_clients)
+    starts_s = views.disagreement_starts(evidence.timeline, Membership.of(evidence).with_clients)
     recent_s = end_s - evidence.settings.deadline_s / 2
     lasting = [found for found, since_s in starts_s.items() if max(since_s, healed_s(evidence)) < recent_s]
     reason = f"the run ended before the deadline, but {views.summary(lasting)}"
@@ -66,7 +66,7 @@ def calm_periods(
     evidence: Evidence, since_s: float, also_busy: Iterable[tuple[float, float]]
 ) -> Iterator[tuple[float, float]]:
     """Yield the intervals without faults, restarts or `also_busy` that are longer than the recovery deadline."""
-    faults = with_lasting_strands(cluster_fault_periods(evidence))
+    faults = with_permanent_strands(cluster_fault_periods(evidence))
     periods = (*faults, *backoff_periods(evidence.timeline), *stall_periods(evidence))
     busy = [(period.since_s, period.until_s + period.delay_s) for period in periods]
     busy += [(period.since_s, period.until_s + evidence.restart_s) for period in down_periods(evidence)]
@@ -93,7 +93,7 @@ def _outages(evidence: Evidence, ready: Ready, calm_since_s: float, calm_until_s
         found = views.disagreements(known[-1], members)
         reason = f"without a fault, the views differed for {until_s - since_s:.1f} s: {views.summary(found)}"
         nodes = tuple(dict.fromkeys(node for disagreement in found for node in disagreement.nodes))
-        result = CheckResult(CHECK, Verdict.OUTAGE, reason, due_s, views.describe_starts(known, members))
+        result = CheckResult(CHECK, Verdict.OUTAGE, reason, due_s, views.describe_disagreements(known, members))
         yield Outage(replace(result, nodes=nodes, since_s=since_s, signature=SPLIT_VIEWS), agreed_s - since_s)
 
 

@@ -159,7 +159,7 @@ def _plain_exit(crash: CrashEvent) -> Exit | None:
 
 def _other_write(state: KeyState, evidence: Evidence) -> str:
     """Return a phrase for another client's decoded write that can leave the key in this state, or ""."""
-    for request in unrecorded_writes(evidence).naming(state.key, state.since_s, state.until_s):
+    for request in unrecorded_writes(evidence).writes_to(state.key, state.since_s, state.until_s):
         if _can_cause(request, state, evidence):
             return f"{request.command} of {state.key!r}" if state.key in request.keys else request.command
     return ""
@@ -244,7 +244,7 @@ def _declared_outage(outage: Outage, evidence: Evidence) -> str:
 
 
 def _shared_key(state: KeyState, evidence: Evidence) -> str:
-    return ", ".join(map(repr, unrecorded_writes(evidence).shared_as(state.key)))
+    return ", ".join(map(repr, unrecorded_writes(evidence).shared_patterns(state.key)))
 
 
 WAIVERS = (

@@ -134,7 +134,7 @@ def _print_result(out: Console, replay: Replay, runs: list[Run], *, is_brief: bo
 
 def _as_json(replay: Replay | None, runs: list[Run]) -> dict[str, object]:
     result = as_json(worst_run(runs)) if runs else {"verdict": Verdict.ERROR}
-    answer = {"answer": replay.reproduction.answer} if replay and replay.reproduction else {}
+    answer = {"answer": replay.reproduction.outcome} if replay and replay.reproduction else {}
     return {**result, **answer, "attempts": Counter(run.verdict for run in runs)}
 
 

@@ -301,10 +301,10 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
     violation: StoredViolation | None = None
     """The violation that a live case reproduces. It does not affect the run."""
     found: Case | None = None
-    """The case from which this one was shrunk. To run it, use `as_found`."""
+    """The case from which this one was shrunk. To run it, use `original`."""
 
     @property
-    def as_found(self) -> Case | None:
+    def original(self) -> Case | None:
         """The original, unshrunk case, if any, set to the system, timeout scale and disk model of `self`."""
         if self.found is None or self.found.violation is None:
             return None

@@ -237,14 +237,14 @@ def distinct_violations(results: Iterable[CheckResult], ignored: Collection[str]
     still returned, but does not hide the next. A secondary result counts only if no other violation precedes it.
     """
     first: dict[str, CheckResult] = {}
-    has_proof = False
+    has_invalid = False
     for result in by_precedence(results):
-        is_proof = result.verdict is Verdict.INVALID
-        is_explained = (result.is_secondary and first) or (is_proof and has_proof)
+        is_invalid = result.verdict is Verdict.INVALID
+        is_explained = (result.is_secondary and first) or (is_invalid and has_invalid)
         if result.verdict.is_violation and not is_explained:
             name = str(signature(result))
             first.setdefault(name, result)
-            has_proof |= is_proof and name not in ignored
+            has_invalid |= is_invalid and name not in ignored
     return list(first.values())
 
 

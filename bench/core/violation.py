@@ -7,7 +7,7 @@ import msgspec
 from faults.arguments import convert_fields
 from faults.phrases import listed
 
-DOUBT = 0.05
+FALSE_FIX_PROBABILITY = 0.05
 """The accepted probability that a bug still exists although no attempt reproduced it."""
 MAX_ATTEMPTS = 40
 """The limit on a replay's attempts. It is enough for a violation that reproduces in one run of ten."""
@@ -109,6 +109,6 @@ class StoredViolation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
         chance = 1.0
         for misses in range(MAX_ATTEMPTS):
             chance *= (self.attempts - self.reproduced + misses + 1) / (self.attempts + misses + 2)
-            if chance <= DOUBT:
+            if chance <= FALSE_FIX_PROBABILITY:
                 return misses + 1
         return MAX_ATTEMPTS

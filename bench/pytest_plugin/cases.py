@@ -44,21 +44,21 @@ def replay_case(item: pytest.Item, system: str | Path) -> None:
         backend = options.backend or case_file.default_backend(case, keep=options.keep)
         runs.fetch(item.config, spec, backend)
         run_once = partial(_run_once, item, backend, item.path.name.removesuffix(".case.json"), round_file)
-        keeps = _keeps(item.config, backend)
+        keeps = _keeps_cluster(item.config, backend)
         attempts = REPRODUCTION_ATTEMPTS if keeps else 1
         if backend != "live" or not case.violation:
             _conclude(item, list(retry(partial(run_once, case), attempts, until=_ends_test)))
             return
         reproduction = Reproduction(case)
-        for run in reproduction.settle(run_once, at_least=attempts):
+        for run in reproduction.run_attempts(run_once, at_least=attempts):
             if keeps and _ends_test(run):
                 break
-        answer = "\n".join(reproduction.lines())
+        summary = "\n".join(reproduction.lines())
         if case.violation.attempts:
-            item.add_report_section("call", "replay", answer)
+            item.add_report_section("call", "replay", summary)
         _conclude(item, reproduction.runs, reproduction.failed)
-        if reproduction.answer is ReplayOutcome.INCONCLUSIVE:
-            raise UnsupportedError(answer)
+        if reproduction.outcome is ReplayOutcome.INCONCLUSIVE:
+            raise UnsupportedError(summary)
 
 
 def _load_case(file: Path, configured: SystemSpec) -> Case:
@@ -93,13 +93,13 @@ def run_rounds(
         backend = item.config.stash[OPTIONS].backend or "live"
         round_file = item.config.rootpath / file if file else None
         run_once = partial(_run_once, item, backend, item.name, round_file, case, precondition)
-        why_futile = partial(
+        inconclusive_reason = partial(
             why_inconclusive, round_name=decisive or rounds[-1].name, needs_precondition=needs_precondition
         )
-        most = max(attempts, REPRODUCTION_ATTEMPTS) if _keeps(item.config, backend) else attempts
-        executed = list(retry(run_once, most, until=_ends_test, why_futile=why_futile))
+        most = max(attempts, REPRODUCTION_ATTEMPTS) if _keeps_cluster(item.config, backend) else attempts
+        executed = list(retry(run_once, most, until=_ends_test, inconclusive_reason=inconclusive_reason))
         _conclude(item, executed)
-        misses = [why for run in executed if (why := why_futile(run))]
+        misses = [why for run in executed if (why := inconclusive_reason(run))]
         if len(executed) - len(misses) < attempts:
             raise UnsupportedError(
                 f"inconclusive: {len(misses)} of {len(executed)} attempts proved nothing; {misses[-1]}"
@@ -141,7 +141,7 @@ def _body(
     return Rounds(load=load, left_out=tuple(left_out), repeat=repeat, rounds=tuple(rounds))
 
 
-def _keeps(config: pytest.Config, backend: str) -> bool:
+def _keeps_cluster(config: pytest.Config, backend: str) -> bool:
     """Return whether to leave a failed live cluster running for inspection, as with --cluster-keep or --pdb."""
     return backend == "live" and (config.stash[OPTIONS].keep or config.getoption("usepdb"))
 
@@ -155,7 +155,7 @@ def _run_once(
     precondition: Precondition | None = None,
 ) -> Run:
     config = item.config
-    keep_cluster = runs.keep_cluster_of(config) if _keeps(config, backend) else None
+    keep_cluster = runs.keep_cluster_of(config) if _keeps_cluster(config, backend) else None
     until: Callable[[Run], object] | None = None
     if case.violation:
         until = partial(find_in, wanted=case.violation)

@@ -161,7 +161,7 @@ def run_rounds(request: pytest.FixtureRequest, cluster_system: str | Path, clust
     """A function that runs search rounds under load on new clusters, and fails the test on a violation."""
     from bench.pytest_plugin import cases
 
-    return partial(cases.run_rounds, request.node, _marked(request, cluster_system, cluster_seed))
+    return partial(cases.run_rounds, request.node, _cluster_arguments(request, cluster_system, cluster_seed))
 
 
 def _start(
@@ -170,7 +170,7 @@ def _start(
     from bench.pytest_plugin.runs import ClusterRun, SharedClusterRun, as_test_outcome
     from bench.pytest_plugin.time_limits import TIME_LIMITS
 
-    arguments = _marked(request, system, seed, *nodes, **overrides)
+    arguments = _cluster_arguments(request, system, seed, *nodes, **overrides)
     run_class = SharedClusterRun if isinstance(request.node, pytest.Module) else ClusterRun
     with as_test_outcome():
         run = exits.enter_context(run_class(request.node, **arguments).started())
@@ -181,7 +181,7 @@ def _start(
     return run.cluster
 
 
-def _marked(
+def _cluster_arguments(
     request: pytest.FixtureRequest, system: str | Path, seed: int, /, *nodes: int, **overrides: Any
 ) -> dict[str, Any]:
     """Return a cluster's arguments. `nodes` and `overrides` beat the markers, which beat the plugin's options."""

@@ -135,7 +135,7 @@ class ClusterRun:
         self._options = owner.config.stash[OPTIONS]
         self._skip_inconclusive = skip_inconclusive
         self._reported_waivers = Counter[str]()
-        self._life = contextlib.ExitStack()
+        self._exits = contextlib.ExitStack()
         self._stage: Literal["in test", "between tests", "kept for pdb", "stopped"] = "in test"
         """The stage is "in test" until the test's checks have ended, so at teardown it means an interruption."""
         self._is_for_pdb = self._spec.manifest.backend == "live" and owner.config.getoption("usepdb")
@@ -150,10 +150,10 @@ class ClusterRun:
         """Start the cluster, and stop it when the block ends at the latest. Raises UserError if it cannot start."""
         # With --pdb, a failure callback only leaves the faults active. `after_test` keeps the cluster for the prompt.
         on_failure = (lambda *_: None) if self._is_for_pdb else self._keep_cluster
-        with mute_drivers(), self._life:
-            announce = self._life.enter_context(announcing(self._owner, self._spec.manifest.backend))
+        with mute_drivers(), self._exits:
+            announce = self._exits.enter_context(announcing(self._owner, self._spec.manifest.backend))
             spec = replace(self._spec, recovery=self._options.recovery, announce=announce)
-            self._session = self._life.enter_context(open_run(spec, self._options.runs, on_failure))
+            self._session = self._exits.enter_context(open_run(spec, self._options.runs, on_failure))
             try:
                 self.cluster = self._session.started_cluster()
             except Exception:
@@ -245,13 +245,13 @@ class ClusterRun:
             self._session.mark_end()
             self._stage = "kept for pdb"
             with _uncaptured(self._config):
-                self._life.enter_context(kept(self.cluster, failure, StopRequests()))
+                self._exits.enter_context(kept(self.cluster, failure, StopRequests()))
         return failure
 
     def _finish(self) -> Run:
         """Stop the cluster, and return its checked run."""
         self._stage = "stopped"
-        self._life.close()
+        self._exits.close()
         exit_if_terminated(self._keep_cluster, self._session.run)
         return self._session.run
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from bench.checkers.liveness import NEVER_ENDED
 from bench.checkers.suspects import OLD_READS
-from bench.core.analysis.periods import reproduces_in_recovery, round_of
+from bench.core.analysis.periods import appeared_in_recovery, round_of
 from bench.core.evidence import Evidence
 from bench.core.text.events import EventKind
 from bench.core.timeline import RoundEnded
@@ -119,7 +119,7 @@ def _case(view: RunView, result: CheckResult, *, is_whole: bool) -> list[str]:
     rounds = list(view.evidence.records(RoundEnded))
     has_failed = result.verdict.is_violation
     title, *items = terminal.faults(view.case, round_of(result, rounds) if has_failed else None).splitlines()
-    if has_failed and reproduces_in_recovery(result, rounds):
+    if has_failed and appeared_in_recovery(result, rounds):
         title += "; the violation was detected in the recovery phase, after the last round"
     return [title, *(items if is_whole else _first(items, MAX_FAULTS, "  "))]
 

@@ -20,7 +20,7 @@ from bench.core.analysis.periods import DECIMALS, disturbances, fault_periods
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Operation, Outcome
 from bench.core.text import phrases
-from bench.core.text.events import Event, EventKind, of_black_box, of_faults, of_operators, of_states, of_traces
+from bench.core.text.events import Event, EventKind, of_black_box, of_divergence, of_faults, of_operators, of_traces
 from bench.core.timeline import Exited, Logged, Started
 from bench.core.verdict import CheckResult, Verdict
 from faults.kinds import Pause
@@ -83,7 +83,7 @@ class Explanation:
 
 def explain(result: CheckResult, evidence: Evidence, end_s: float) -> Explanation:
     """Explain a violation from a run's traces and timeline. A violation without a time is placed at `end_s`."""
-    diverged = list(of_states(evidence.traces, evidence.timeline)) if result.check == RECOVERY else []
+    diverged = list(of_divergence(evidence.traces, evidence.timeline)) if result.check == RECOVERY else []
     if diverged:
         result = replace(result, indexes=tuple(diverged[0].entries))
     at_s = end_s if result.at_s is None else result.at_s

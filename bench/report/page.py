@@ -159,7 +159,7 @@ def _result_view(result: CheckResult, view: RunView) -> CheckResultView:
         risk,
         active_faults=periods.active_faults(view.evidence, result.at_s) if result.verdict is Verdict.FAILED else [],
         round=periods.round_of(result, rounds),
-        is_in_recovery=periods.reproduces_in_recovery(result, rounds),
+        is_in_recovery=periods.appeared_in_recovery(result, rounds),
     )
 
 

@@ -23,7 +23,7 @@ from faults.phrases import counted
 
 SKIP = 125
 """The exit status for which `git bisect run` skips a commit."""
-MAX_FUTILE_ATTEMPTS = 4
+MAX_INCONCLUSIVE_ATTEMPTS = 4
 """A replay gives up after this many consecutive inconclusive attempts."""
 REPRODUCTION_ATTEMPTS = 10
 """The most attempts to make a case fail again, for shrinking it or for keeping its cluster."""
@@ -37,22 +37,22 @@ def retry(
     attempts: int,
     *,
     until: Callable[[T], object],
-    why_futile: Callable[[T], str] | None = None,
+    inconclusive_reason: Callable[[T], str] | None = None,
 ) -> Iterator[T]:
     """Yield the results of `run_once`, up to `attempts` times or until one satisfies `until`.
 
-    An attempt does not count if `why_futile` gives a reason. `MAX_FUTILE_ATTEMPTS` of those in a row end the loop.
+    An attempt with an `inconclusive_reason` does not count. `MAX_INCONCLUSIVE_ATTEMPTS` in a row end the loop.
     """
-    futile = 0
-    while attempts > 0 and futile < MAX_FUTILE_ATTEMPTS:
+    inconclusive = 0
+    while attempts > 0 and inconclusive < MAX_INCONCLUSIVE_ATTEMPTS:
         result = run_once()
         yield result
         if until(result):
             return
-        if why_futile and why_futile(result):
-            futile += 1
+        if inconclusive_reason and inconclusive_reason(result):
+            inconclusive += 1
         else:
-            futile = 0
+            inconclusive = 0
             attempts -= 1
 
 
@@ -119,15 +119,15 @@ def with_rate(case: Case, runs: Sequence[Run]) -> Case:
     executions = [result for run, _ in failed for result in _executions(run.coverage, wanted.round)]
     needs_precondition = _needs_precondition(executions, default=wanted.needs_precondition)
     if isinstance(case.body, Rounds) and failed:
-        case = case.repeated(max(_passes_until(check_result, run, case.body) for run, check_result in failed))
-    if seen := [check_result.precondition for _, check_result in failed if check_result.precondition]:
-        wanted = replace(wanted, precondition=_common(seen))
+        case = case.repeated(max(_failed_repetition(check_result, run, case.body) for run, check_result in failed))
+    if preconditions := [check_result.precondition for _, check_result in failed if check_result.precondition]:
+        wanted = replace(wanted, precondition=_common_precondition(preconditions))
     return case.with_violation(
         replace(wanted, needs_precondition=needs_precondition, reproduced=len(failed), attempts=len(runs))
     )
 
 
-def _common(preconditions: Sequence[Precondition]) -> Precondition:
+def _common_precondition(preconditions: Sequence[Precondition]) -> Precondition:
     """Return the most frequent precondition, keeping only the faults that all `preconditions` share."""
     usual = statistics.mode(preconditions)
     faults = tuple(kind for kind in usual.faults if all(kind in other.faults for other in preconditions))
@@ -161,7 +161,7 @@ def _needs_precondition(failed: Sequence[RoundResult], *, default: bool) -> bool
     return any(result.ended.missed or not result.unmet_precondition for result in executions) if executions else default
 
 
-def _passes_until(result: CheckResult, run: Run, body: Rounds) -> int:
+def _failed_repetition(result: CheckResult, run: Run, body: Rounds) -> int:
     """Return the repetition of the round list, counted from 1, in which the violation `result` was detected."""
     begun = sum(result.at_s is None or ended.since_s <= result.at_s for ended in run.coverage.rounds)
     return max(1, math.ceil(begun / len(body.rounds)))
@@ -201,14 +201,14 @@ class Reproduction:
         self._violation = replace(case.violation, ignored=(*case.violation.ignored, *ignored))
         self._ignored = ignored
         self._needed = needed or case.violation.attempts_needed
-        self._original = Reproduction(case.as_found, ignored, needed=1) if case.as_found else None
+        self._original = Reproduction(case.original, ignored, needed=1) if case.original else None
         self._runs: list[Run] = []
 
     def add(self, run: Run) -> Run:
         self._runs.append(run)
         return run
 
-    def settle(self, run_once: Callable[[Case], Run], *, at_least: int = 1) -> Iterator[Run]:
+    def run_attempts(self, run_once: Callable[[Case], Run], *, at_least: int = 1) -> Iterator[Run]:
         """Replay the case with `run_once`, yielding each run, until it is reproduced, fixed or inconclusive.
 
         `at_least` is the minimum number of attempts that must pass.
@@ -219,14 +219,14 @@ class Reproduction:
             lambda: self.add(run_once(self._case)),
             max(self._needed or 1, at_least),
             until=lambda run: self.failed or run.verdict is Verdict.SKIPPED,
-            why_futile=self._why_inconclusive if self._needed else None,
+            inconclusive_reason=self._why_inconclusive if self._needed else None,
         )
-        yield from self.confirm(run_once)
+        yield from self.replay_original(run_once)
 
-    def confirm(self, run_once: Callable[[Case], Run]) -> Iterator[Run]:
+    def replay_original(self, run_once: Callable[[Case], Run]) -> Iterator[Run]:
         """If the shrunk case has passed enough attempts, replay the original case too, and yield those runs."""
         if self._original and self._has_passed:
-            yield from self._original.settle(run_once)
+            yield from self._original.run_attempts(run_once)
 
     @property
     def runs(self) -> list[Run]:
@@ -275,19 +275,19 @@ class Reproduction:
         return not self.failed and self._needed is not None and conclusive >= self._needed
 
     @property
-    def answer(self) -> ReplayOutcome:
+    def outcome(self) -> ReplayOutcome:
         if self.failed:
             return ReplayOutcome.REPRODUCED
         if not self._has_passed:
             return ReplayOutcome.INCONCLUSIVE
-        return self._original.answer if self._original else ReplayOutcome.FIXED
+        return self._original.outcome if self._original else ReplayOutcome.FIXED
 
     @property
     def exit_status(self) -> int:
         """The violation's status if it reproduced, 0 if it is fixed and nothing else failed, and otherwise `SKIP`."""
         if self.failed:
             return Verdict(self._violation.verdict).exit_status
-        is_clean = self.answer is ReplayOutcome.FIXED and self.others.keys() <= set(self._ignored)
+        is_clean = self.outcome is ReplayOutcome.FIXED and self.others.keys() <= set(self._ignored)
         return 0 if is_clean else SKIP
 
     def summary(self) -> str:
@@ -307,7 +307,7 @@ class Reproduction:
         """Return the lines that `replay` prints: the outcome with its counts, and then any other failures."""
         violation = self._violation
         attempts = counted(len(self.runs), "attempt")
-        lines = [f"{self.answer}: '{violation.signature}' {self.summary()}"]
+        lines = [f"{self.outcome}: '{violation.signature}' {self.summary()}"]
         if violation.precondition:
             lines.append(f"  precondition: {violation.precondition}")
         if violation.attempts:
@@ -316,9 +316,9 @@ class Reproduction:
             )
         if self._original and self._original.runs:
             lines.append(f"  in the original case (before shrinking), it {self._original.summary()}")
-        elif self.answer is ReplayOutcome.INCONCLUSIVE and self._needed:
+        elif self.outcome is ReplayOutcome.INCONCLUSIVE and self._needed:
             lines.append(f"  to confirm a fix, {counted(self._needed, 'attempt')} must meet the precondition")
-        elif self.answer is ReplayOutcome.INCONCLUSIVE:
+        elif self.outcome is ReplayOutcome.INCONCLUSIVE:
             lines.append(f"  {NO_RATE}")
         for name, count in self.others.most_common():
             label = "ignored" if name in self._ignored else "another failure"

@@ -132,7 +132,7 @@ def run_case(
     finally:  # A user may press Ctrl-C as soon as a failure is explained, and then ask for its test.
         run: Run | None = getattr(session, "run", None)
         if search and spec.case and run and run.coverage.rounds:
-            store.write_atomically(run.folder / store.CASE, run.as_run(spec.case).to_json())
+            store.write_atomically(run.folder / store.CASE, run.executed_case(spec.case).to_json())
     return session.run
 
 
@@ -176,7 +176,7 @@ class Run:
         """The result that explains the verdict: the first `by_precedence`."""
         return by_precedence(self.results)[0]
 
-    def as_run(self, case: Case) -> Case:
+    def executed_case(self, case: Case) -> Case:
         """Return a copy of the case that lists the rounds and crash points which this run actually executed."""
         executed = tuple(ended.round for ended in self.coverage.rounds)
         return case.with_body(rounds=executed, repeat=1) if executed else case
@@ -288,7 +288,7 @@ class Session:
                 self._running.enter_context(self._backend.repeating(self._probes.poll_s, self._probes.poll))
             if self._keeps_faults:
                 self._backend.stacks.dump(DumpReason.HEALTH)
-            self._watch()
+            self._start_fail_fast()
 
     def _report_slow_start(self, record: Record) -> None:
         is_starting = not (self._backend.state.lifecycle.has_been_ready or self._backend.state.is_forming)
@@ -309,18 +309,18 @@ class Session:
 
     # The checks during the run
 
-    def _watch(self) -> None:
+    def _start_fail_fast(self) -> None:
         spec = self._spec
         backend = self._backend
         policy = fail_fast.FailFastPolicy(
-            self._find, self._is_wanted, self._announce, self._decides, self._keeps_faults
+            self._find_violations, self._stops_run, self._announce, self._shortens_recovery, self._keeps_faults
         )
         backend.fail_fast.watch(policy)
         if spec.manifest.backend == "live" and (spec.announce or spec.is_wanted or self._keeps_faults):
             self._running.enter_context(backend.repeating(fail_fast.POLL_S, backend.fail_fast.check_if_due))
         self._running.callback(backend.fail_fast.stop)
 
-    def _find(self, evidence: Evidence, since_s: float) -> list[CheckResult]:
+    def _find_violations(self, evidence: Evidence, since_s: float) -> list[CheckResult]:
         spec = self._spec
         if self._keeps_faults:
             return checking.violations_among(checking.check_all(spec.checks, self.evidence_so_far()))
@@ -329,7 +329,7 @@ class Session:
             checks = tuple(check for check in checks if not checking.name_of(check).startswith(checking.USER_PREFIX))
         return checking.violations_so_far(checks, evidence, since_s)
 
-    def _is_wanted(self, certain: Sequence[CheckResult]) -> bool:
+    def _stops_run(self, certain: Sequence[CheckResult]) -> bool:
         is_wanted = self._keeps_faults or bool(self._spec.is_wanted and self._spec.is_wanted(certain))
         if is_wanted:
             self._stacks_at(certain[0])
@@ -350,7 +350,7 @@ class Session:
             dumps = [dump for dump in select(backend.timeline, StacksDumped) if dump.at_s >= (found.at_s or 0.0)]
             return dumps or backend.stacks.dump(DumpReason.OUTAGE)
 
-    def _decides(self, found: CheckResult) -> bool:
+    def _shortens_recovery(self, found: CheckResult) -> bool:
         if self._spec.is_wanted:  # The wanted violation may still follow a crash or an outage.
             return found.verdict is Verdict.INVALID
         return str(found.signature) not in self._spec.ignored
@@ -418,7 +418,7 @@ class Session:
         backend = self._backend
         outcome = self._outcomes[-1]
         was_cut_short = backend.state.violation is not None or outcome.rule in (TIME_LIMIT, NEVER_SERVED, STOPPED)
-        if was_cut_short or _is_ignored(backend.timeline):
+        if was_cut_short or _hit_ignored_failure(backend.timeline):
             return False
         if not outcome.verdict.exit_status:
             # The recovery phase completes the start of a cluster that is still forming.
@@ -472,7 +472,7 @@ class Session:
             self.results = (self._skipped or self._check(self._backend.evidence())).all
             return
         recording.end_writes()
-        digest = _collect(self._simulated, recording) if self._simulated else None
+        digest = _store_simulation(self._simulated, recording) if self._simulated else None
         results = self._skipped or CheckResults()
         coverage = Coverage()
         missed = ""
@@ -480,7 +480,7 @@ class Session:
             evidence = recording.evidence()
             results = self._check(evidence)
             coverage = _coverage(self._spec, results, evidence)
-            missed = _why_missed(self._spec, evidence)
+            missed = _unmet_precondition(self._spec, evidence)
         recording.finish(results, digest)
         self.results = results.all
         seconds = recording.manifest.seconds or 0.0
@@ -507,11 +507,11 @@ class Session:
             return [checking.DID_NOT_END]
         outcome = min(self._outcomes, key=lambda outcome: outcome.verdict.rank)
         if outcome.verdict is Verdict.VALID and self._spec.recovery and not finished_recovery(evidence):
-            return [SKIPPED_RECOVERY if _is_ignored(evidence.timeline) else UNFINISHED_RECOVERY]
+            return [SKIPPED_RECOVERY if _hit_ignored_failure(evidence.timeline) else UNFINISHED_RECOVERY]
         return [outcome]
 
 
-def _is_ignored(timeline: Iterable[Record]) -> bool:
+def _hit_ignored_failure(timeline: Iterable[Record]) -> bool:
     return any(stopped.cause is StopCause.IGNORED for stopped in select(timeline, RoundsStopped))
 
 
@@ -520,7 +520,7 @@ def _is_disk_full(error: BaseException) -> bool:
     return isinstance(error, OSError) and error.errno in DISK_FULL_ERRNOS and not is_raised_by_user(error)
 
 
-def _collect(cluster: SimulatedCluster, recording: Recording) -> str:
+def _store_simulation(cluster: SimulatedCluster, recording: Recording) -> str:
     """Write a simulated cluster's traces and log to the run's folder, and return the digest of its events."""
     evidence = cluster.backend.evidence()
     for node, trace in evidence.traces.items():
@@ -530,7 +530,7 @@ def _collect(cluster: SimulatedCluster, recording: Recording) -> str:
     return cluster.backend.simulator.run_digest.hexdigest()
 
 
-def _why_missed(spec: RunSpec, evidence: Evidence) -> str:
+def _unmet_precondition(spec: RunSpec, evidence: Evidence) -> str:
     if spec.precondition is None:
         return ""
     if spec.manifest.has_stack_hooks:

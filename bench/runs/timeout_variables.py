@@ -18,7 +18,7 @@ FIELDS = {
 
 def settings_from_environment(system: SystemDefinition, profile: str) -> Settings | None:
     """Return the profile with the variables' timeouts, or None if none applies. Raises UserError for bad values."""
-    variables = _followed(system)
+    variables = _applicable_variables(system)
     if not variables:
         return None
     timeouts = PROFILES[profile]._asdict() | {"leader_lease_timeout_s": None}
@@ -35,10 +35,10 @@ def settings_from_environment(system: SystemDefinition, profile: str) -> Setting
 def ignored_variables(system: SystemDefinition) -> list[str]:
     """Return the KONSUL_RAFT_* variables that are set, and that `up` ignores."""
     given = {name for name, value in os.environ.items() if name.startswith("KONSUL_RAFT_") and value}
-    return sorted(given.difference(_followed(system)))
+    return sorted(given.difference(_applicable_variables(system)))
 
 
-def _followed(system: SystemDefinition) -> list[str]:
+def _applicable_variables(system: SystemDefinition) -> list[str]:
     return [name for name, field in FIELDS.items() if os.environ.get(name) and system.follows(field)]
 
 

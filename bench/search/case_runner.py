@@ -86,7 +86,7 @@ class CaseRunner:
             run = self.record(case)
         if run.verdict in (Verdict.VALID, Verdict.SKIPPED) and not self.keep_all:
             store.remove(run.folder)
-        result = CaseResult.of(run.as_run(case) if self.search else case, run)
+        result = CaseResult.of(run.executed_case(case) if self.search else case, run)
         for failure in result.by_kind()[:1]:
             store.write_atomically(run.folder / store.CASE, (case if case.violation else failure.case).to_json())
         return result

@@ -229,9 +229,9 @@ def decide(
             yield reproduction.add(run_once(case))
     if attempts:
         yield from map(reproduction.add, attempt_case(out, runner, case, attempts))
-        yield from reproduction.confirm(run_once)
+        yield from reproduction.replay_original(run_once)
     else:
-        yield from reproduction.settle(run_once)
+        yield from reproduction.run_attempts(run_once)
 
 
 def attempt_case(out: Console, runner: CaseRunner, case: Case, attempts: int) -> Iterator[Run]:
@@ -258,7 +258,7 @@ def print_case_result(out: Console, result: CaseResult) -> None:
     """Print one line with the run's verdict, duration, ID and size, and its failure signature or reason."""
     run = result.run
     assert run is not None
-    executed = run.as_run(result.case).body.size
+    executed = run.executed_case(result.case).body.size
     if result.violation:
         executed += f": {result.kind}"
     elif run.verdict is not Verdict.VALID:

@@ -5,7 +5,7 @@ from functools import cache
 from typing import NamedTuple
 
 from bench.checkers.fault_coverage import PRECONDITION_NOT_MET
-from bench.core.analysis.periods import reproduces_in_recovery, round_of
+from bench.core.analysis.periods import appeared_in_recovery, round_of
 from bench.core.case import Rounds
 from bench.core.coverage import Coverage, unmet_preconditions
 from bench.core.verdict import CheckResult, Verdict
@@ -124,7 +124,7 @@ def where_it_reproduced(failure: CaseResult) -> str:
     if failure.run is None:
         return ""
     rounds = failure.run.coverage.rounds
-    if reproduces_in_recovery(failure.result, rounds):
+    if appeared_in_recovery(failure.result, rounds):
         return "the recovery phase"
     ended = round_of(failure.result, rounds)
     return ended.round.name if ended else ""

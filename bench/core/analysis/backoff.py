@@ -8,7 +8,7 @@ import math
 from bisect import bisect
 from collections.abc import Iterator, Sequence
 
-from bench.core.analysis.periods import Period, fault_periods, with_lasting_strands
+from bench.core.analysis.periods import Period, fault_periods, with_permanent_strands
 from bench.core.timeline import NoPacketDrops, Ready, Record, RoundEnded, select
 from faults.kinds import Cut, PowerLoss, Strand, Target
 from faults.links import CLIENT, Link, Mode
@@ -26,7 +26,7 @@ def backoff_periods(timeline: Sequence[Record]) -> list[Period]:
         return []
     periods = fault_periods(timeline)
     round_ends_s = [ended.at_s for ended in select(timeline, RoundEnded)]
-    return [*_retransmissions(periods, round_ends_s), *_lasting_strands(periods)]
+    return [*_retransmissions(periods, round_ends_s), *_permanent_strands(periods)]
 
 
 def backoff_end_s(timeline: Sequence[Record]) -> float:
@@ -75,12 +75,12 @@ def _backoff(silence: Period) -> Period:
     return silence._replace(since_s=silence.until_s, until_s=silence.until_s + backoff_s)
 
 
-def _lasting_strands(periods: Sequence[Period]) -> Iterator[Period]:
+def _permanent_strands(periods: Sequence[Period]) -> Iterator[Period]:
     """Yield the periods after a heal in which the connections that a permanent `Strand` silenced stay silent.
 
     Each ends when the link is reset, or at the latest `ABANDON_S` after the fault began.
     """
-    for period, effective in zip(periods, with_lasting_strands(periods), strict=True):
+    for period, effective in zip(periods, with_permanent_strands(periods), strict=True):
         until_s = min(effective.until_s, period.since_s + ABANDON_S)
         if period.until_s < until_s:
             yield period._replace(since_s=period.until_s, until_s=until_s)

@@ -29,7 +29,7 @@ from bench.core.timeline import (
 )
 from faults.kinds import DiskLoss, MessageFaults
 
-REMOVAL_SHOWS_S = 15.0
+REMOVAL_LAG_S = 15.0
 """The time allowed for an acknowledged removal to appear in the leader's status, including an election."""
 OTHER_CLIENT = -1
 
@@ -105,7 +105,7 @@ class Membership(dict[str, MemberState]):
 
     def awaits_removal(self, at_s: float) -> bool:
         """Return whether another client has just removed a member, and no status has shown yet which one."""
-        return any(not node and at_s <= done_s + REMOVAL_SHOWS_S for node, _, done_s in _other_removals(self._timeline))
+        return any(not node and at_s <= done_s + REMOVAL_LAG_S for node, _, done_s in _other_removals(self._timeline))
 
     def was_removed(self, node: str, at_s: float) -> bool:
         """Return whether the evidence of the whole run confirms that the node was not a member at this time."""
@@ -182,7 +182,7 @@ def _other_removals(timeline: Sequence[Record]) -> Iterator[tuple[str, float, fl
         if done_s is None:
             continue
         node = request.member
-        following = [record for record in evictions if request.at_s <= record.at_s <= done_s + REMOVAL_SHOWS_S]
+        following = [record for record in evictions if request.at_s <= record.at_s <= done_s + REMOVAL_LAG_S]
         if not node and following:
             node = following[0].node
             evictions.remove(following[0])

@@ -84,30 +84,30 @@ class UnrecordedWrites:
         """Return the requests of the unrecorded writes that had arrived by `at_s`, in order of arrival."""
         return [write.request for write in self._writes if write.request.at_s <= at_s]
 
-    def shared_as(self, key: str) -> list[str]:
+    def shared_patterns(self, key: str) -> list[str]:
         """Return the arguments of `Cluster.share_keys` that match the key."""
         return [pattern for pattern in self._shared if key == pattern or fnmatch.fnmatchcase(key, pattern)]
 
-    def naming(self, key: str, since_s: float, until_s: float) -> Iterator[UnrecordedRequest]:
+    def writes_to(self, key: str, since_s: float, until_s: float) -> Iterator[UnrecordedRequest]:
         """Yield the unrecorded writes to `key`, or to a range with it, that may have taken effect in this interval."""
         yield from self._by_key[key].during(since_s, until_s)
         for (first, end), periods in self._by_range.items():
             if first <= key and (not end or key < end):
                 yield from periods.during(since_s, until_s)
 
-    def have_named(self, key: str, since_s: float) -> bool:
+    def may_have_written(self, key: str, since_s: float) -> bool:
         """Return whether an unrecorded write to this key, or a range with it, may have taken effect since `since_s`.
 
         Always true for a key that matches a pattern passed to `Cluster.share_keys`.
         """
-        return bool(self.shared_as(key)) or any(self.naming(key, since_s, math.inf))
+        return bool(self.shared_patterns(key)) or any(self.writes_to(key, since_s, math.inf))
 
-    def cast_doubt_on(self, state: KeyState) -> bool:
+    def may_explain(self, state: KeyState) -> bool:
         """Return whether an unrecorded write with unknown keys, effect or encoding may explain a key's `state`."""
         interval = state.since_s, state.until_s
         if any(self._anywhere.during(*interval)) or any(self._by_bare_name[state.key].during(*interval)):
             return True
-        effects = {request.effect for request in self.naming(state.key, *interval)}
+        effects = {request.effect for request in self.writes_to(state.key, *interval)}
         may_be_encoded = self._may_encode_values and state.value is not None
         return RequestEffect.UNKNOWN in effects or (may_be_encoded and bool(effects - {RequestEffect.DELETE}))
 

@@ -24,7 +24,7 @@ from faults.kinds.mechanisms import Hits
 from faults.links import Link
 from faults.phrases import describe_links, listed
 
-LATE_PROOF_S = 1.0
+STATUS_LAG_S = 1.0
 """The delay with which polled statuses may reveal a violation."""
 EARLY_IN_ROUND = 0.5
 """A violation within this first fraction of a round may come from a write that the previous round lost."""
@@ -91,7 +91,7 @@ def cluster_fault_periods(evidence: Evidence) -> list[Period]:
     return [period for period in fault_periods(evidence.timeline) if applications.isdisjoint(period.nodes)]
 
 
-def with_lasting_strands(periods: Sequence[Period]) -> Iterator[Period]:
+def with_permanent_strands(periods: Sequence[Period]) -> Iterator[Period]:
     """Yield the periods, extending each permanent `Strand` (silenced connections) past its heal, to a link reset."""
     resets = [period for period in periods if isinstance(period.fault, Reset)]
     for period in periods:
@@ -192,22 +192,22 @@ def describe_state(targets: Sequence[Target], state: str) -> str:
     return f"{subject} {verb} {state}"
 
 
-def _shown_s(result: CheckResult) -> float:
+def _appeared_s(result: CheckResult) -> float:
     """Return when the violation first appeared (for an outage, its start), or infinity if it has no time."""
     return result.since_s or result.at_s or math.inf
 
 
-def reproduces_in_recovery(result: CheckResult, rounds: Sequence[RoundEnded]) -> bool:
+def appeared_in_recovery(result: CheckResult, rounds: Sequence[RoundEnded]) -> bool:
     """Return whether the violation first appeared after the last round. Any round, or none, may have caused it."""
     if not rounds or result.verdict is Verdict.FAILED:  # Only a round asserts anything.
         return False
-    return _shown_s(result) >= rounds[-1].at_s
+    return _appeared_s(result) >= rounds[-1].at_s
 
 
 def round_of(result: CheckResult, rounds: Iterable[RoundEnded]) -> RoundEnded | None:
     """Return the `likely_round` of a violation, or None if it appeared before the first round or after the last."""
     executed = list(rounds)
-    return None if reproduces_in_recovery(result, executed) else likely_round(result, executed)
+    return None if appeared_in_recovery(result, executed) else likely_round(result, executed)
 
 
 def likely_round(result: CheckResult, rounds: Iterable[RoundEnded]) -> RoundEnded | None:
@@ -216,26 +216,26 @@ def likely_round(result: CheckResult, rounds: Iterable[RoundEnded]) -> RoundEnde
     This is usually the round in which it appeared. But a lost write is detected only by a read, which may come early in
     the next round or in the recovery phase. The guess is then the round of the last correct operation.
     """
-    shown_s = _shown_s(result)
+    appeared_s = _appeared_s(result)
     is_from_statuses = bool(result.indexes or result.terms) and not result.operations
     if is_from_statuses:
-        shown_s -= LATE_PROOF_S
-    begun = [executed for executed in rounds if executed.since_s <= shown_s]
+        appeared_s -= STATUS_LAG_S
+    begun = [executed for executed in rounds if executed.since_s <= appeared_s]
     if not begun:
         return None
     is_outage = result.since_s is not None
-    caused_s = shown_s if is_outage else last_right_s(result, shown_s)
-    for suspect in _suspects(begun, shown_s):
+    caused_s = appeared_s if is_outage else last_correct_s(result, appeared_s)
+    for suspect in _suspects(begun, appeared_s):
         if suspect.since_s <= caused_s <= suspect.at_s:
             return suspect
     return begun[-1]
 
 
-def _suspects(begun: Sequence[RoundEnded], shown_s: float) -> Sequence[RoundEnded]:
-    """Return the rounds that may have caused a violation at `shown_s`, out of those that had begun by then."""
+def _suspects(begun: Sequence[RoundEnded], appeared_s: float) -> Sequence[RoundEnded]:
+    """Return the rounds that may have caused a violation at `appeared_s`, out of those that had begun by then."""
     latest = begun[-1]
     duration_s = (latest.at_s - latest.since_s) or 1
-    elapsed_share = (shown_s - latest.since_s) / duration_s
+    elapsed_share = (appeared_s - latest.since_s) / duration_s
     if elapsed_share > 1:  # The violation appeared after the round.
         return begun
     if elapsed_share < EARLY_IN_ROUND:
@@ -243,7 +243,7 @@ def _suspects(begun: Sequence[RoundEnded], shown_s: float) -> Sequence[RoundEnde
     return [latest]
 
 
-def last_right_s(result: CheckResult, default_s: float) -> float:
+def last_correct_s(result: CheckResult, default_s: float) -> float:
     """Return when the violation's second-to-last cited operation, taken as the last correct one, was invoked.
 
     The cause comes after that time. With only one cited operation, return its time, and with none `default_s`.

@@ -113,7 +113,7 @@ def _is_partition(cut_pairs: Collection[frozenset[str]], nodes: set[str]) -> boo
     return reached != nodes
 
 
-def with_starts(timeline: Iterable[Record], members: Collection[str]) -> dict[Disagreement, float]:
+def disagreement_starts(timeline: Iterable[Record], members: Collection[str]) -> dict[Disagreement, float]:
     """Return the disagreements of the last poll, each with the time since which every poll has shown it."""
     since_s: dict[Disagreement, float] = {}
     for polled in select(timeline, ViewsPolled):
@@ -121,9 +121,9 @@ def with_starts(timeline: Iterable[Record], members: Collection[str]) -> dict[Di
     return since_s
 
 
-def describe_starts(timeline: Iterable[Record], members: Collection[str]) -> tuple[str, ...]:
+def describe_disagreements(timeline: Iterable[Record], members: Collection[str]) -> tuple[str, ...]:
     """Return a line for each current disagreement about the members or the leader, with the time it began."""
-    return tuple(f"since {at_s:.4f} {found.sentence}" for found, at_s in with_starts(timeline, members).items())
+    return tuple(f"since {at_s:.4f} {found.sentence}" for found, at_s in disagreement_starts(timeline, members).items())
 
 
 def summary(found: Iterable[Disagreement]) -> str:

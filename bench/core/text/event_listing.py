@@ -10,7 +10,7 @@ from bench.core.analysis.periods import DECIMALS
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
 from bench.core.text import phrases
-from bench.core.text.events import Event, event_of, of_member_lists, of_reported_leaders, of_states, of_timeline
+from bench.core.text.events import Event, event_of, of_divergence, of_member_lists, of_reported_leaders, of_timeline
 from bench.core.timeline import ScenarioEnded, Started
 
 MAX_LISTED = 4
@@ -53,7 +53,7 @@ def _rows(evidence: Evidence) -> list[_Row]:
     """Return the events and operations until the scenario ends, in time order."""
     rows = [_Row(event) for event in _events(evidence, "start", "stop", "role")]
     if not any(evidence.traces.values()):
-        rows += map(_Row, (*of_reported_leaders(evidence.timeline), *of_states({}, evidence.timeline)))
+        rows += map(_Row, (*of_reported_leaders(evidence.timeline), *of_divergence({}, evidence.timeline)))
         rows += map(_Row, of_member_lists(evidence.timeline))
     counts = Counter(operation.client for operation in evidence.history)
     for operation in evidence.history:

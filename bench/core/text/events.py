@@ -274,7 +274,7 @@ def _restart(record: TraceRecord, term: int, vote: str | None, committed: int) -
     )
 
 
-def of_states(traces: Mapping[str, Iterable[TraceRecord]], records: Iterable[Record] = ()) -> Iterator[Event]:
+def of_divergence(traces: Mapping[str, Iterable[TraceRecord]], records: Iterable[Record] = ()) -> Iterator[Event]:
     """Yield an event for the first time that two nodes had different digests at one index, in `traces` or `records`."""
     applied = []
     for node, trace in traces.items():
@@ -319,7 +319,7 @@ def of_operators(history: Iterable[Operation], since_s: float = 0.0) -> Iterator
 def of_black_box(evidence: Evidence) -> Iterator[Event]:
     """Yield the events of nodes that write no trace: faults, restarts, reported leaders and diverged states."""
     yield from of_faults(evidence.timeline)
-    yield from of_states({}, evidence.timeline)
+    yield from of_divergence({}, evidence.timeline)
     yield from of_reported_leaders(evidence.timeline)
     yield from of_member_lists(evidence.timeline)
     started: set[str] = set()

@@ -15,7 +15,7 @@ from bench.checkers.liveness import is_without_data
 from bench.checkers.preconditions import LOADS
 from bench.checkers.suspects import LOSSES, OLD_READS, cited_operations
 from bench.core import steps
-from bench.core.analysis.periods import LATE_PROOF_S, down_periods, fault_periods, likely_round
+from bench.core.analysis.periods import STATUS_LAG_S, down_periods, fault_periods, likely_round
 from bench.core.case import Case
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, AdminRequest, Invoke, Operation
@@ -174,7 +174,7 @@ def _requests(cited: Sequence[Operation]) -> Iterator[UserCommand]:
         freshness = op.request.freshness if isinstance(op.request, Get) else Freshness.STALE
         request = Put(KEY, str(number)) if op.request.access is Access.WRITE else Get(KEY, freshness)
         send = steps.Send(op.node, _stored(request), op.ok)
-        yield UserCommand(min(op.completed_s, op.invoked_s + LATE_PROOF_S), op.invoked_s, (send,))
+        yield UserCommand(min(op.completed_s, op.invoked_s + STATUS_LAG_S), op.invoked_s, (send,))
 
 
 def _clients(result: CheckResult, evidence: Evidence, case: Case, since_s: float, until_s: float) -> steps.StartClients:
@@ -222,7 +222,7 @@ def _with_leader(record: UserCommand, evidence: Evidence) -> UserCommand:
     """
     command = record.commands[0]
     if isinstance(command, steps.Send) and command.was_served:
-        late = with_state(record, evidence, record.at_s + LATE_PROOF_S)
+        late = with_state(record, evidence, record.at_s + STATUS_LAG_S)
         if late.leader == command.node:
             return late
     return with_state(record, evidence, record.since_s)

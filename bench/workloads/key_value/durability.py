@@ -61,7 +61,7 @@ def acknowledged_writes_survive(evidence: Evidence) -> CheckResult:
 
 def _is_overwritten_by_others(history: KeyHistory, evidence: Evidence) -> bool:
     last_s = max(effect.write.invoked_s for effect in history.acknowledged)
-    return unrecorded_writes(evidence).have_named(history.key, last_s)
+    return unrecorded_writes(evidence).may_have_written(history.key, last_s)
 
 
 def _readers(history: KeyHistory, evidence: Evidence) -> set[str]:

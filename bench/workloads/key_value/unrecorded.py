@@ -48,7 +48,7 @@ def keys_of_other_clients(evidence: Evidence) -> list[CheckResult]:
     keys = set[str]().union(*_foreign_reads(evidence).values())
     for key, history in key_histories(evidence).items():
         first_s = min((write.invoked_s for write, _ in history.writes), default=math.inf)
-        if history.writes and unrecorded.have_named(key, first_s):
+        if history.writes and unrecorded.may_have_written(key, first_s):
             keys.add(key)
     if not keys:
         return []

@@ -4,7 +4,7 @@ import pytest
 
 from bench.checkers.views import views_converge
 from bench.cluster.recovery.checklist import recovery_checks_pass
-from bench.core.analysis.views import disagreements, summary, with_starts
+from bench.core.analysis.views import disagreement_starts, disagreements, summary
 from bench.core.evidence import Evidence
 from bench.core.status import NodeStatus, view_of
 from bench.core.timeline import (
@@ -56,7 +56,7 @@ def test_a_config_can_let_only_the_leaders_list_count(role: str, members: tuple[
 
 def test_a_disagreement_begins_anew_after_an_agreement() -> None:
     polls = [ViewsPolled(at_s, at_s, views) for at_s, views in enumerate([SPLIT, WHOLE, SPLIT, SPLIT])]
-    assert set(with_starts(polls, NODES).values()) == {2}
+    assert set(disagreement_starts(polls, NODES).values()) == {2}
 
 
 def verdicts(*records: Record, has_workload: bool = False) -> list[Verdict]:

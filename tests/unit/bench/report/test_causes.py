@@ -9,7 +9,7 @@ from typing import Any
 
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Leave, Operation, Outcome, Response
-from bench.core.text.events import Event, EventKind, of_faults, of_states, of_traces
+from bench.core.text.events import Event, EventKind, of_divergence, of_faults, of_traces
 from bench.core.timeline import (
     Exited,
     Killed,
@@ -166,22 +166,22 @@ def test_first_differing_digest_locates_divergence() -> None:
     def applied(*digests: str) -> list[TraceRecord]:
         return [traced(float(index), "applied", index=index, digest=digest) for index, digest in enumerate(digests, 1)]
 
-    (divergence,) = of_states({"n1": applied("a", "b", "c"), "n2": applied("a", "x", "y"), "n3": applied("a")})
+    (divergence,) = of_divergence({"n1": applied("a", "b", "c"), "n2": applied("a", "x", "y"), "n3": applied("a")})
     assert str(divergence) == "n2 had applied a different log up to entry 2 than n1"
     assert divergence.entries == (2,)
-    assert list(of_states({"n1": applied("a", "b"), "n2": applied("a")})) == []
+    assert list(of_divergence({"n1": applied("a", "b"), "n2": applied("a")})) == []
 
 
 def test_divergence_is_found_without_traces() -> None:
     digests = [StateDigest(1.0, node, 7, digest) for node, digest in zip(NODES, "aab", strict=True)]
-    (divergence,) = of_states({}, digests)
+    (divergence,) = of_divergence({}, digests)
     assert divergence.who == ("n3",)
     assert divergence.text == "had applied a different log up to entry 7 than n1 and n2"
 
 
 def test_divergence_is_attributed_to_the_later_node() -> None:
     late, early = ([traced(at_s, "applied", index=1, digest=digest)] for at_s, digest in ((2.0, "x"), (1.0, "a")))
-    assert list(map(str, of_states({"n1": late, "n2": early}))) == [
+    assert list(map(str, of_divergence({"n1": late, "n2": early}))) == [
         "n1 had applied a different log up to entry 1 than n2"
     ]
 

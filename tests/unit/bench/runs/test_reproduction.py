@@ -42,7 +42,7 @@ def run(*results: CheckResult, missed: str = "", is_seen: bool = True, passes: i
 def replayed(runs: Iterable[Run], kept: StoredViolation = KEPT, *ignored: str) -> Reproduction:
     reproduction = Reproduction(CASE.with_violation(kept), ignored)
     remaining = iter(runs)
-    list(reproduction.settle(lambda _: next(remaining)))
+    list(reproduction.run_attempts(lambda _: next(remaining)))
     return reproduction
 
 
@@ -80,29 +80,29 @@ def test_it_is_fixed_only_after_enough_attempts_that_met_its_precondition(
     runs: list[Run], answer: ReplayOutcome, attempts: int, status: int
 ) -> None:
     reproduction = replayed(runs)
-    assert reproduction.answer == answer
+    assert reproduction.outcome == answer
     assert len(reproduction.runs) == attempts
     assert reproduction.exit_status == status
 
 
 @pytest.mark.parametrize(
-    ("as_found", "answer"),
+    ("original", "answer"),
     [
         (run(), ReplayOutcome.FIXED),
         (run(STUCK), ReplayOutcome.REPRODUCED),
         (run(is_seen=False), ReplayOutcome.INCONCLUSIVE),
     ],
 )
-def test_the_case_as_it_was_found_has_the_last_word(as_found: Run, answer: ReplayOutcome) -> None:
+def test_the_case_as_it_was_found_has_the_last_word(original: Run, answer: ReplayOutcome) -> None:
     found = CASE.with_violation(KEPT).with_body(nodes=5)
     reproduction = Reproduction(Case.from_json(CASE.with_violation(KEPT).shrunk_from(found).to_json()))
-    list(reproduction.settle(lambda case: as_found if case == found else run()))
-    assert reproduction.answer is answer
+    list(reproduction.run_attempts(lambda case: original if case == found else run()))
+    assert reproduction.outcome is answer
 
 
 def test_the_case_as_it_was_found_cannot_choose_the_system() -> None:
     found = CASE.with_violation(KEPT)
-    assert CASE.shrunk_from(found.on("./evil.toml")).as_found == found
+    assert CASE.shrunk_from(found.on("./evil.toml")).original == found
 
 
 def test_a_case_without_a_precondition_gets_one_with_its_own_deadline(tmp_path: Path) -> None:
@@ -134,20 +134,20 @@ def test_a_violation_that_is_ignored_is_counted_but_does_not_change_the_status()
 
 
 def test_a_similar_violation_that_is_ignored_is_another_one() -> None:
-    assert replayed([run(LOST)] * 9, KEPT_LOSS).answer is ReplayOutcome.REPRODUCED
-    assert replayed([run(LOST)] * 9, KEPT_LOSS, "lost write").answer is ReplayOutcome.INCONCLUSIVE
+    assert replayed([run(LOST)] * 9, KEPT_LOSS).outcome is ReplayOutcome.REPRODUCED
+    assert replayed([run(LOST)] * 9, KEPT_LOSS, "lost write").outcome is ReplayOutcome.INCONCLUSIVE
 
 
 def test_a_symptom_that_another_proof_explains_is_no_repeat() -> None:
     symptom = replace(LOST, is_secondary=True)
     cause = replace(LOST, signature=FailureSignature("replicas differ"))
-    assert replayed([run(symptom)], KEPT_LOSS).answer is ReplayOutcome.REPRODUCED
-    assert replayed([run(symptom, cause)] * 9, KEPT_LOSS).answer is ReplayOutcome.INCONCLUSIVE
+    assert replayed([run(symptom)], KEPT_LOSS).outcome is ReplayOutcome.REPRODUCED
+    assert replayed([run(symptom, cause)] * 9, KEPT_LOSS).outcome is ReplayOutcome.INCONCLUSIVE
 
 
 def test_without_a_rate_nothing_is_called_fixed() -> None:
     unmeasured = StoredViolation(verdict="OUTAGE", signature=KEPT.signature, round="r")
-    assert replayed([run()] * 9, unmeasured).answer is ReplayOutcome.INCONCLUSIVE
+    assert replayed([run()] * 9, unmeasured).outcome is ReplayOutcome.INCONCLUSIVE
     assert replayed([run()] * 9, unmeasured).exit_status == SKIP
     never_recurred = StoredViolation(verdict="OUTAGE", signature=KEPT.signature, round="r", attempts=6)
     assert replayed([run()] * 9, never_recurred).exit_status == SKIP
@@ -181,13 +181,13 @@ def test_the_rate_does_not_hold_for_fewer_repetitions(times: int, needed: int | 
 
 def test_an_attempt_whose_repetitions_another_violation_has_ended_shows_no_fix() -> None:
     reproduction = Reproduction(CASE.repeated(5).with_violation(KEPT_LOSS), ["no writes after cut"])
-    list(reproduction.settle(lambda _: run(STUCK_EARLIER)))
-    assert reproduction.answer is ReplayOutcome.INCONCLUSIVE
+    list(reproduction.run_attempts(lambda _: run(STUCK_EARLIER)))
+    assert reproduction.outcome is ReplayOutcome.INCONCLUSIVE
 
 
 def test_a_fix_need_not_reach_a_state_that_the_failure_has_not_reached() -> None:
     found = CASE.with_violation(stored_violation(STUCK, run(STUCK, is_seen=False).coverage))
     smallest = with_rate(found.with_body(nodes=1), [run(STUCK, missed=STOPPED_AT_VIOLATION)] * 6)
     reproduction = Reproduction(smallest.shrunk_from(found))
-    list(reproduction.settle(lambda _: run(is_seen=False)))
-    assert reproduction.answer is ReplayOutcome.FIXED
+    list(reproduction.run_attempts(lambda _: run(is_seen=False)))
+    assert reproduction.outcome is ReplayOutcome.FIXED
