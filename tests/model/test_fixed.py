@@ -70,7 +70,7 @@ def kept(bug: Bug, steps: tuple[Step, ...], folder: Path) -> Case:
 def answer(case: Case, bug: Bug | None, timing: Timing = AS_FOUND) -> ReplayOutcome:
     reproduction = Reproduction(case)
     reproduction.add(run_once(case, bug, timing))
-    return reproduction.answer
+    return reproduction.outcome
 
 
 @pytest.mark.parametrize("scale", [1, pytest.param(LONG, marks=pytest.mark.long)])
