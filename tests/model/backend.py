@@ -21,11 +21,9 @@ from bench.cluster.backend.protocol import (
     ClientGroup,
     DeadlineClock,
     DeferredStart,
-    Recorder,
-    new_history_and_timeline,
 )
 from bench.cluster.backend.shards import find_shards
-from bench.cluster.backend.state import ClusterState
+from bench.cluster.backend.state import ClusterState, Recorder
 from bench.cluster.cluster import Cluster
 from bench.core.analysis.backoff import backoff_end_s
 from bench.core.capabilities import NOT_LIVE
@@ -83,13 +81,12 @@ class ModelBackend(Backend):
         self.engine = Engine(plan.seed)
         self._stalled_s = 0.0
         self.system = System(design, plan.nodes, plan.settings.deadline_s, self._on_exit)
-        history, timeline = new_history_and_timeline(recorder, lambda: self.now_s)
         self._links = _Links(plan.nodes, self.engine)
         mechanisms = Mechanisms(_Processes(plan, self), _Disks(), self._links)
         state = ClusterState(
             plan,
-            history,
-            timeline,
+            recorder,
+            lambda: self.now_s,
             why_unsupported,
             guarantees=definition.guarantees,
             expected=definition.expected,
@@ -97,10 +94,10 @@ class ModelBackend(Backend):
         )
         super().__init__(state, mechanisms, DeadlineClock(self._read_clock))
         self.deferred_start = _DeferredStart(self)
-        self._errors = ErrorScanner(definition.log_patterns, self.expected, timeline)
-        self._statuses = StatusLog(timeline, self._digest)
+        self._errors = ErrorScanner(definition.log_patterns, self.expected, self.timeline)
+        self._statuses = StatusLog(self.timeline, self._digest)
         self._joins = JoinManager(state, joins_before_start=False)
-        self._external = ExternalClients(history, timeline, definition.http_api)
+        self._external = ExternalClients(self.history, self.timeline, definition.http_api)
 
     @contextmanager
     def opened(self) -> Iterator[None]:

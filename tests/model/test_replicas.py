@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from bench.cluster.backend.protocol import Recorder
+from bench.cluster.backend.state import Recorder
 from bench.core.case import Case, Plan, PlannedRound, Rounds
 from bench.core.operations import Access, Outcome, Request, Response
 from bench.core.verdict import Verdict

@@ -12,7 +12,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from bench.cluster.backend.protocol import Recorder
+from bench.cluster.backend.state import Recorder
 from bench.core.case import Plan
 from bench.core.operations import Outcome, Request, Response
 from bench.core.status import NodeStatus

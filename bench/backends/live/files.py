@@ -3,7 +3,7 @@
 from pathlib import Path
 from typing import Protocol
 
-from bench.cluster.backend.protocol import Recorder
+from bench.cluster.backend.state import Recorder
 from bench.core.evidence import Evidence
 
 

@@ -5,7 +5,6 @@ from collections.abc import Collection
 
 from bench.backends.live.capabilities import why_unsupported_here
 from bench.backends.live.files import RunFiles
-from bench.cluster.backend.protocol import new_history_and_timeline
 from bench.cluster.backend.state import ClusterState, Lifecycle
 from bench.core.case import Plan
 from bench.core.evidence import Evidence
@@ -21,11 +20,10 @@ class LiveState(ClusterState):
         self, plan: Plan, system: System, recording: RunFiles, needs: Collection[str], left_out: Collection[str]
     ) -> None:
         spec = SystemSpec.parse(plan.system)
-        history, timeline = new_history_and_timeline(recording, lambda: time.monotonic() - recording.zero_s)
         super().__init__(
             plan,
-            history,
-            timeline,
+            recording,
+            lambda: time.monotonic() - recording.zero_s,
             lambda need: why_unsupported_here(need, spec) or system.definition.why_unsupported(need),
             guarantees=system.definition.guarantees,
             expected=system.definition.expected,

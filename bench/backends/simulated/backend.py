@@ -12,8 +12,8 @@ from bench.backends.simulated.mechanisms import SimulatedDisks, SimulatedLinks, 
 from bench.backends.simulated.observer import Observer
 from bench.backends.simulated.simulator import Simulator
 from bench.cluster.backend.injector import Injector, OnError
-from bench.cluster.backend.protocol import Backend, ClientGroup, Recorder, new_history_and_timeline
-from bench.cluster.backend.state import ClusterState
+from bench.cluster.backend.protocol import Backend, ClientGroup
+from bench.cluster.backend.state import ClusterState, Recorder
 from bench.cluster.cluster import Cluster
 from bench.cluster.recovery.convergence import has_converged
 from bench.core.capabilities import NOT_SIMULATED
@@ -64,27 +64,21 @@ class SimulatedBackend(Backend):
         """
         if reason := SystemSpec.parse(plan.system).why_not_simulated:
             raise UserError(f"{reason}; add --backend live")
-        history, timeline = new_history_and_timeline(recorder, lambda: simulator.engine.now)
-        simulator: Simulator = Simulator(
-            plan.seed,
-            plan.nodes,
-            settings=plan.settings,
-            parts=parts or load(plan.seeded_bug),
-            history=history,
-            observer=observer,
-        )
-        self.simulator = simulator
-        traces = {name: node.records for name, node in simulator.nodes.items()}
         state = ClusterState(
             plan,
-            history,
-            timeline,
+            recorder,
+            lambda: simulator.engine.now,
             why_not_simulated,
             guarantees=self.guarantees,
             needs=needs,
             left_out=left_out,
-            traces=traces,
         )
+        parts = parts or load(plan.seeded_bug)
+        simulator: Simulator = Simulator(
+            plan.seed, plan.nodes, settings=plan.settings, parts=parts, history=state.history, observer=observer
+        )
+        self.simulator = simulator
+        state.traces = {name: node.records for name, node in simulator.nodes.items()}
         self.processes: SimulatedProcesses = SimulatedProcesses(simulator, state)
         disks = SimulatedDisks(self.simulator.nodes, plan.settings.node.snapshot_threshold)
         mechanisms = Mechanisms(self.processes, disks, SimulatedLinks(self.simulator))

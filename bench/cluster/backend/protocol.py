@@ -20,11 +20,10 @@ from bench.core.analysis.membership import Membership
 from bench.core.case import UP_DEADLINE_S
 from bench.core.errors import NoSuchNodeError, UnknownNodeError, UnsupportedError
 from bench.core.evidence import Evidence
-from bench.core.history import History, HistoryRecord
 from bench.core.operations import Access, Operation, Request
 from bench.core.status import UNKNOWN_ROLE, NodeStatus, leader_among
 from bench.core.text.phrases import ElectionBlockers, no_node_has_role
-from bench.core.timeline import DumpReason, Record, StacksDumped, Timeline, ViewsPolled
+from bench.core.timeline import DumpReason, StacksDumped, ViewsPolled
 from bench.core.workload import FULL_SPEED, ClientGenerator, ClientState, Rate, Workload, until_done
 from faults.disk.file_syscalls import FileSyscall
 from faults.kinds.base import ANY, ROLES, Trigger
@@ -109,23 +108,6 @@ class Watch:
     fire: Callable[[str], None]
     holds: bool = True
     """Whether the syscall is first held briefly, while the node's other threads run (`faults.syscalls.breakpoints`)."""
-
-
-class Recorder(Protocol):
-    """A thread-safe sink for the history and the timeline."""
-
-    def add_to_history(self, event: HistoryRecord) -> None: ...
-
-    def add_to_timeline(self, record: Record) -> None: ...
-
-
-def new_history_and_timeline(recorder: Recorder | None, clock: Callable[[], float]) -> tuple[History, Timeline]:
-    """Return an empty history and timeline that pass their records to the recorder, if there is one."""
-    timeline = Timeline(clock)
-    if recorder is None:
-        return History(), timeline
-    timeline.listeners.append(recorder.add_to_timeline)
-    return History(recorder.add_to_history), timeline
 
 
 class DeadlineClock:

@@ -3,14 +3,23 @@
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from enum import Enum, auto
+from typing import Protocol
 
 from bench.core.analysis.membership import Membership
 from bench.core.case import Plan
 from bench.core.errors import ClusterStoppedError, UnsupportedError, ViolationError
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.expected import Expected
-from bench.core.history import History
-from bench.core.timeline import Timeline
+from bench.core.history import History, HistoryRecord
+from bench.core.timeline import Record, Timeline
+
+
+class Recorder(Protocol):
+    """A thread-safe sink for the history and the timeline."""
+
+    def add_to_history(self, event: HistoryRecord) -> None: ...
+
+    def add_to_timeline(self, record: Record) -> None: ...
 
 
 class Lifecycle(Enum):
@@ -44,8 +53,8 @@ class ClusterState:
     """The plan, capabilities, evidence and lifecycle of one cluster. No method waits or contacts a node."""
 
     plan: Plan
-    history: History
-    timeline: Timeline
+    recorder: Recorder | None
+    clock: Callable[[], float]
     why_unsupported: Callable[[str], str | None]
     """Returns why the cluster lacks a capability (`bench.core.capabilities`), or None if it has it."""
     _: KW_ONLY
@@ -65,9 +74,15 @@ class ClusterState:
     violation: ViolationError | None = None
     """The first violated invariant, kept in case the scenario catches it. Only the fuzzer has invariants."""
 
+    def __post_init__(self) -> None:
+        self.history = History(self.recorder.add_to_history if self.recorder else None)
+        self.timeline = Timeline(self.clock)
+        if self.recorder:
+            self.timeline.listeners.append(self.recorder.add_to_timeline)
+
     @property
     def now_s(self) -> float:
-        return self.timeline.clock()
+        return self.clock()
 
     def supports(self, need: str) -> bool:
         is_allowed = need not in self.left_out or need in self.needs

@@ -23,7 +23,7 @@ from bench.cluster.backend.protocol import Watch
 from bench.cluster.backend.state import ClusterState, Lifecycle
 from bench.core.errors import NodeCrashedError
 from bench.core.history import History
-from bench.core.timeline import Exited, FileDamaged, Killed, Started, Timeline, Triggered, select
+from bench.core.timeline import Exited, FileDamaged, Killed, Started, Triggered, select
 from bench.systems.protocol import NodePlan
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from bench.systems.wire.http_api import HttpApi
@@ -46,11 +46,10 @@ class OneNode:
     def __init__(self, folder: Path, ports: Ports) -> None:
         (folder / "system.toml").write_text(CONFIG)
         (own := folder / "nodes" / "n1").mkdir(parents=True)
-        self.system, self.timeline, self.fail = (
-            SystemSpec.parse(str(folder)).create_adapter(),
-            Timeline(time.monotonic),
-            own / "fail",
-        )
+        self.system = SystemSpec.parse(str(folder)).create_adapter()
+        self.state = ClusterState(plan(1), None, time.monotonic, lambda _: None, guarantees={})
+        self.timeline = self.state.timeline
+        self.fail = own / "fail"
         self.faults = ActiveFaults(["n1"], HEALTHY, lambda _: None)
         at = {name: ports.first_free(20_000) for name in ("client", "peer", "gossip")}
         layout = NodePlan("n1", at["client"], at["client"], at["client"], at["peer"], own, own / "trace", 0.0, {}, at)
@@ -58,7 +57,6 @@ class OneNode:
             layout, plan(1), self.system, self.timeline, self.faults, lambda: Lifecycle.READY, lambda: None
         )
         self.nodes = {"n1": self.node}
-        self.state = ClusterState(plan(1), History(), self.timeline, lambda _: None, guarantees={})
 
     def processes(self) -> LiveProcesses:
         joins = JoinManager(self.state, joins_before_start=False)
