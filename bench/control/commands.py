@@ -92,7 +92,7 @@ class Commands:
         links = self._backend.links
         since_s = cluster.now_s
         statuses = cluster.statuses()
-        self._backend.views.note(statuses.values(), since_s)
+        self._backend.state.record_views(statuses.values(), since_s)
         shards = shard_leaders(self._backend)
         members = _reported_members(statuses.values())
         leader = leader_among(statuses.values())

@@ -94,7 +94,7 @@ class StatusLog:
         since_s = backend.now_s
         statuses = [backend.status(node) for node in nodes]
         if len(nodes) == len(backend.nodes):
-            backend.views.note(statuses, since_s, always=at_once)
+            backend.state.record_views(statuses, since_s, always=at_once)
         applied = {status.name: status.applied_index for status in statuses if status and status.applied_index}
         index = min(applied.values(), default=0)
         began_s = backend.now_s

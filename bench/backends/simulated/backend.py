@@ -125,7 +125,7 @@ class SimulatedBackend(Backend):
                 self._last_reported[node] = status
                 self.timeline.record(status)
         if at_once:
-            self.views.note(self.statuses().values(), self.now_s, always=True)
+            self.state.record_views(self.statuses().values(), self.now_s, always=True)
 
     def _has_changed(self, status: Status) -> bool:
         """Return whether the status differs from the node's last recorded one in more than its times."""

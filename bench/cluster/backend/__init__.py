@@ -4,6 +4,5 @@
 * `state`: the plan, capabilities, evidence and lifecycle that a backend shares with its parts.
 * `injector`: begins, ends and records every fault.
 * `shards`: finds one key per shard.
-* `view_log`: records the members and the leader that each node reports.
 * `fail_fast`: checks a run in progress, and can stop it at the first violation.
 """

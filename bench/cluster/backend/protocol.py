@@ -15,7 +15,6 @@ from typing import Protocol, TypeVar, runtime_checkable
 
 from bench.cluster.backend.fail_fast import FailFastMonitor
 from bench.cluster.backend.state import ClusterState
-from bench.cluster.backend.view_log import ViewLog
 from bench.core.analysis.membership import Membership
 from bench.core.case import UP_DEADLINE_S
 from bench.core.errors import NoSuchNodeError, UnknownNodeError, UnsupportedError
@@ -203,7 +202,6 @@ class Backend(abc.ABC):
         self.left_out = state.left_out
         self.clock = clock or DeadlineClock(lambda: (state.now_s, 0.0))
         self.fail_fast = FailFastMonitor(state.timeline, state.evidence)
-        self.views = ViewLog(state)
         self.mechanisms = mechanisms
         self.processes = mechanisms.processes
         self.disks = mechanisms.disks
@@ -314,7 +312,7 @@ class Backend(abc.ABC):
     def poll_views(self) -> ViewsPolled:
         """Return the members and the leader that each node reports, and record them if they have changed."""
         since_s = self.now_s
-        return self.views.note(self.statuses().values(), since_s)
+        return self.state.record_views(self.statuses().values(), since_s)
 
     def resolve(self, name: str, key: str = "") -> str:
         """Return the node that a name or role means now, or raise NoSuchNodeError. `key` selects the shard."""

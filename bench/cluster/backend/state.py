@@ -1,5 +1,6 @@
 """The state that a backend shares with its parts. It is created before them, and depends on none."""
 
+import threading
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from enum import Enum, auto
@@ -11,7 +12,8 @@ from bench.core.errors import ClusterStoppedError, UnsupportedError, ViolationEr
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.expected import Expected
 from bench.core.history import History, HistoryRecord
-from bench.core.timeline import Record, Timeline
+from bench.core.status import NodeStatus, view_of
+from bench.core.timeline import Record, Timeline, ViewsPolled
 
 
 class Recorder(Protocol):
@@ -79,6 +81,8 @@ class ClusterState:
         self.timeline = Timeline(self.clock)
         if self.recorder:
             self.timeline.listeners.append(self.recorder.add_to_timeline)
+        self._last_views: ViewsPolled | None = None
+        self._views_lock = threading.Lock()
 
     @property
     def now_s(self) -> float:
@@ -109,3 +113,25 @@ class ClusterState:
     def with_clients(self, nodes: Iterable[str]) -> list[str]:
         """Return the nodes among `nodes` to which clients connect."""
         return [node for node in nodes if node not in self.without_clients]
+
+    def record_views(
+        self, statuses: Iterable[NodeStatus | None], since_s: float, *, always: bool = False
+    ) -> ViewsPolled:
+        """Return each node's members and leader, given the `statuses` of a poll that began at `since_s`.
+
+        The result is added to the timeline if it differs from the last poll's, or if `always` is set.
+        """
+        has_leader = self.supports("leader")
+        member_lists = self.guarantees.get("member_lists", "all") if self.supports("members") else "none"
+        responding = [status for status in statuses if status]
+        advertised = tuple((status.name, status.advertised_leader) for status in responding if status.advertised_leader)
+        queried = (status for status in responding if status.name not in self.without_clients)
+        views = tuple(view_of(status, has_leader=has_leader, member_lists=member_lists) for status in queried)
+        with self._views_lock:
+            polled = ViewsPolled(self.now_s, since_s, views, has_leader, advertised)
+            last = self._last_views
+            is_due = always or last is None or (last.views, last.advertised) != (views, advertised)
+            if is_due and (has_leader or self.supports("members")):
+                self._last_views = polled
+                self.timeline.record(polled)
+        return polled
