@@ -6,13 +6,12 @@ real ports, which no network fault affects.
 
 The modules are listed from the lowest layer up. `backend` connects the others, and none of them imports it.
 
-* `layout`, `ports`, `files`: the addresses and folders of a cluster. `capabilities`: the faults that it supports.
-* `state`: the evidence, the clock and the machine's stalls.
+* `layout`, `ports`: the addresses and folders of a cluster. `capabilities`: the faults that it supports.
+* `state`: the system adapter, files, evidence and clock that all parts share.
 * `node`, `application`: one node, and one user program. Both are a `program`, a process with its faults.
   `versions`: upgrades and downgrades. `node_output`: a node's log as a test reads it.
 * `links`: Toxiproxy and datagrams, with `bypasses`. `disks`: the data folders.
 * `toxiproxy_api`: the user's own changes to Toxiproxy.
-* `application_factory`: a new application and its links.
 * `joins`: adding members. `triggers`: faults at a file syscall or a log line.
 * `processes`: the starts, stops and exits of all nodes.
 * `connections`, `clients`: the bench's clients. `external_clients`: other clients, such as curl.

@@ -4,7 +4,6 @@ The syscall interceptor redirects its connections to its own links, whichever no
 member: it has separate timeline records, which the membership and the checks ignore.
 """
 
-import logging
 import os
 import re
 import shlex
@@ -14,9 +13,10 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from bench.backends.live.program import LiveProgram
+from bench.backends.live.state import LiveState
 from bench.cluster.process import last_words
 from bench.core.errors import NodeCrashedError
-from bench.core.timeline import ApplicationStarted, ApplicationStopped, Timeline
+from bench.core.timeline import ApplicationStarted, ApplicationStopped
 from bench.systems.program import ProgramProcess
 from bench.systems.protocol import NodePlan
 from faults.active import ActiveFaults
@@ -36,7 +36,7 @@ FIELD_LIKE = re.compile(r"\{(\w+)[.:][\w.:]+\}")
 
 
 class LiveApplication(LiveProgram):
-    """A user's application process, across restarts. Its output goes to the folder `home` and to `log`.
+    """A user's application process, across restarts. Its output goes to its own folder and the merged log.
 
     `new_interceptor` returns the syscall interceptor for each start. Starts and stops need the lock of `faults`.
     """
@@ -45,18 +45,14 @@ class LiveApplication(LiveProgram):
         self,
         name: str,
         launch: Launch,
-        home: Path,
-        new_interceptor: Callable[[], SyscallInterceptor],
-        log: logging.Handler,
-        timeline: Timeline,
+        cluster: LiveState,
         faults: ActiveFaults[str, NodeState],
+        new_interceptor: Callable[[], SyscallInterceptor],
     ) -> None:
-        super().__init__(name, faults)
+        super().__init__(name, cluster, faults)
         self._launch = launch
-        self._home = home
+        self._home = cluster.recording.node_folder(name)
         self._new_interceptor = new_interceptor
-        self._log = log
-        self._timeline = timeline
         self._lines: list[str] = []
         self._exit_code: int | None = None
         self._failure = ""
@@ -123,7 +119,7 @@ class LiveApplication(LiveProgram):
             name=self.name,
             home=self._home,
             interceptor=interceptor,
-            stream=self._log,
+            stream=self._cluster.log,
             # Python buffers its output if that is a pipe, and a test would wait in vain for a line.
             env={**inherited, "PYTHONUNBUFFERED": "1", **launch.env},
             folder=Path(launch.folder),

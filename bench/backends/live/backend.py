@@ -17,16 +17,14 @@ from typing import Any, TypeVar
 import msgspec
 
 from bench.backends.live.application import LiveApplication
-from bench.backends.live.application_factory import ApplicationFactory
 from bench.backends.live.clients import LiveClientGroup, stop_all
 from bench.backends.live.connections import Connections
 from bench.backends.live.disks import LiveDisks
 from bench.backends.live.external_clients import ExternalClients
-from bench.backends.live.files import RunFiles
 from bench.backends.live.joins import JoinManager
-from bench.backends.live.layout import API_BASE, OWN_API_BASE, lay_out
+from bench.backends.live.layout import API_BASE, lay_out
 from bench.backends.live.links import LiveLinks
-from bench.backends.live.log import ErrorScanner, last_lines, log_warning, merged_log_handler, reports_received_snapshot
+from bench.backends.live.log import ErrorScanner, last_lines, reports_received_snapshot
 from bench.backends.live.memory import MemoryLimit
 from bench.backends.live.monitoring.prometheus import Prometheus
 from bench.backends.live.node import LiveNode
@@ -34,7 +32,7 @@ from bench.backends.live.ports import Ports
 from bench.backends.live.processes import LiveProcesses
 from bench.backends.live.stacks import LiveStacks
 from bench.backends.live.startup import LiveDeferredStart, await_formed, await_healthy_nodes
-from bench.backends.live.state import LiveState
+from bench.backends.live.state import LiveState, RunFiles
 from bench.backends.live.statuses import StatusLog
 from bench.backends.live.versions import first_versions
 from bench.backends.live.waiting import wait_until
@@ -69,12 +67,11 @@ from bench.core.timeline import (
 from bench.core.workload import ClientState, Rate
 from bench.systems import forkserver
 from bench.systems.protocol import Connection, NodePlan
-from bench.systems.spec import SystemSpec
 from faults import stalls
 from faults.host import host
 from faults.kinds.mechanisms import Mechanisms
 from faults.links import Address, Link
-from faults.network.toxiproxy import servers_by_source, start_servers
+from faults.network.toxiproxy import start_servers
 from faults.processes.managed import allow_open_files
 from faults.unpatched import direct_loopback, reference_counted, time
 
@@ -115,18 +112,17 @@ class LiveBackend(Backend):
         needs: Collection[str] = (),
         left_out: Collection[str] = (),
     ) -> None:
+        self.state: LiveState = LiveState(plan, recording, needs, left_out)
         self.recording = recording
-        self._spec = SystemSpec.parse(plan.system)
-        system = self._spec.create_adapter()
-        self.system = system
-        self.operations = system.definition.operations
-        self.chosen_workload = system.definition.chosen_workload
-        self.roles = system.definition.roles
-        self.max_value_bytes = system.definition.max_value_bytes
-        self.forgets_after_s = system.definition.forgets_after_s
-        self.kept_entries = system.definition.kept_entries()
+        self.system = self.state.system
+        definition = self.system.definition
+        self.operations = definition.operations
+        self.chosen_workload = definition.chosen_workload
+        self.roles = definition.roles
+        self.max_value_bytes = definition.max_value_bytes
+        self.forgets_after_s = definition.forgets_after_s
+        self.kept_entries = definition.kept_entries()
         self._received_snapshots: Counter[str] = Counter()
-        self._toxiproxy_binary = server
         self.warnings: list[str] = []
         """Problems of the bench itself to show to the user, such as a Toxiproxy restart."""
         self.prometheus: Prometheus | None = None
@@ -144,17 +140,12 @@ class LiveBackend(Backend):
         self._cpu_meter = host.CpuMeter()
         self._nodes: dict[str, LiveNode] = {}
         """Empty until the cluster is opened, which assigns the ports. The parts share this dictionary."""
-        self._ports = Ports()
-        self._log = merged_log_handler(recording.log, recording.zero_s)
-
-        self.state: LiveState = LiveState(plan, system, recording, needs, left_out)
-        super().__init__(self.state, self._create_parts(self.state), DeadlineClock(self.state.read_clock))
+        super().__init__(self.state, self._create_parts(self.state, server), DeadlineClock(self.state.read_clock))
         self.timeline.listeners.append(self._on_record)
 
-    def _create_parts(self, state: LiveState) -> Mechanisms:
+    def _create_parts(self, state: LiveState, toxiproxy_binary: Path) -> Mechanisms:
         """Create the backend's components in dependency order, and return those that inject faults."""
         system = self.system
-        files = self.recording
         nodes = self._nodes
         timeline = state.timeline
         applications: dict[str, LiveApplication] = {}
@@ -162,35 +153,29 @@ class LiveBackend(Backend):
         self._statuses = StatusLog(timeline, lambda node, index: system.digest(nodes[node].plan, index))
         self._joins = JoinManager(state, joins_before_start=system.definition.joins_before_start)
         self.external = ExternalClients(state.history, timeline, system.definition.http_api)
-        self.links: LiveLinks = LiveLinks(nodes, applications, system, timeline, state.plan.seed, self.external)
-        factory = ApplicationFactory(
-            state, system, files, self._log, self._ports, self.links, self.external, self._toxiproxy_binary
-        )
-        self.processes: LiveProcesses = LiveProcesses(
-            state, nodes, applications, factory, self._spec, self.links, self._joins, self._log
-        )
-        self.disks: LiveDisks = LiveDisks(state, nodes, system, self._joins.on_wipe)
-        self.stacks: LiveStacks = LiveStacks(state, self.processes, nodes, system, files.folder)
-        self.memory_limit = MemoryLimit(state.history, timeline, nodes, files.folder)
+        self.links: LiveLinks = LiveLinks(state, nodes, applications, self.external, toxiproxy_binary)
+        self.processes: LiveProcesses = LiveProcesses(state, nodes, applications, self.links, self._joins)
+        self.disks: LiveDisks = LiveDisks(state, nodes, self._joins.on_wipe)
+        self.stacks: LiveStacks = LiveStacks(state, self.processes, nodes)
+        self.memory_limit = MemoryLimit(state.history, timeline, nodes, state.recording.folder)
         return Mechanisms(self.processes, self.disks, self.links)
 
     @contextlib.contextmanager
     def opened(self) -> Iterator[None]:
         system = self.system
         files = self.recording
-        self._log.addFilter(self._on_log_line)
+        ports = self.state.ports
+        self.state.log.addFilter(self._on_log_line)
         self.disks.restart = self._intercept_writes
         self._connections = Connections(self._connect)
-        forkserver.preload(node=not self._spec.is_third_party)  # Before any other process starts.
-        with _process_settings(), closing(self._log), closing(self._ports) as ports, contextlib.ExitStack() as exits:
+        forkserver.preload(node=not self.state.spec.is_third_party)  # Before any other process starts.
+        with _process_settings(), closing(self.state.log), closing(ports), contextlib.ExitStack() as exits:
             exits.enter_context(stalls.watched())
             files.log.touch()
             plans, routes = lay_out(self.nodes, system.definition, ports, files)
             external_routes = exits.enter_context(self.external.relayed(plans))
-            routes = [*external_routes, *routes]
             self._create_nodes(plans)
-            api_address = partial(ports.first_free, OWN_API_BASE)
-            servers = servers_by_source(self._toxiproxy_binary, routes, api_address, files.toxiproxy_log)
+            servers = self.links.new_servers([*external_routes, *routes])
             exits.enter_context(self.links.opened(servers))
             exited_helpers = exits.enter_context(system.running_helpers(plans[self.nodes[0]]))
             exits.callback(stop_all, self.client_groups)
@@ -218,16 +203,8 @@ class LiveBackend(Backend):
         for name in self.nodes:
             plan = replace(plans[name], disk_can_fill="full_disk" in self.state.needs)
             on_hang = partial(self.stacks.dump_node, DumpReason.STOP, name)
-            self._nodes[name] = LiveNode(
-                plan,
-                self.plan,
-                self.system,
-                self.timeline,
-                self.processes.faults,
-                lambda: self.state.lifecycle,
-                on_hang,
-            )
-        for name, version in first_versions(self._spec, self.nodes):
+            self._nodes[name] = LiveNode(plan, self.state, self.processes.faults, on_hang)
+        for name, version in first_versions(self.state.spec, self.nodes):
             self.processes.set_version(name, version)
 
     def stop_recording(self) -> None:
@@ -237,7 +214,7 @@ class LiveBackend(Backend):
         for node in self._nodes.values():
             node.observe_version()
         self.recording.stop_recording()
-        log_warning(self._log, "the scenario has ended; its cluster keeps running")
+        self.state.log.add_warning("the scenario has ended; its cluster keeps running")
 
     # Observation
 
@@ -345,9 +322,9 @@ class LiveBackend(Backend):
             case FaultEnded() if any(isinstance(target, Link) for target in record.targets):
                 self.links.scan_in_background()
             case Exited():
-                log_warning(self._log, f"{record.node} {record.phrase}; last output: {last_lines(record.printed)}")
+                self.state.log.add_warning(f"{record.node} {record.phrase}; last output: {last_lines(record.printed)}")
             case Bypassed() | BenchStalled():
-                log_warning(self._log, f"the bench {record.phrase}")
+                self.state.log.add_warning(f"the bench {record.phrase}")
             case NoPacketDrops():
                 self._warn(record.effect)
             case BenchFailed():
@@ -357,7 +334,7 @@ class LiveBackend(Backend):
         self.timeline.record(BenchFailed(self.now_s, failure))
 
     def _warn(self, warning: str) -> None:
-        log_warning(self._log, warning)
+        self.state.log.add_warning(warning)
         self.warnings.append(warning)  # Last, because other threads wait for it and then read the log.
 
     def _intercept_writes(self, node: str) -> None:

@@ -6,9 +6,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 
 from bench.backends.live.node import LiveNode
-from bench.cluster.backend.state import ClusterState
+from bench.backends.live.state import LiveState
 from bench.core.timeline import FileDamaged, UnsyncedDataLost, UntrackedSyscall, select
-from bench.systems.protocol import System
 from faults.disk.damage import damage_file
 from faults.disk.data_loss import DataLoss
 from faults.disk.folder_trees import walk
@@ -45,11 +44,9 @@ class LiveDisks(Disks):
     restart: Callable[[str], None]
     """Restarts a node so that its writes are intercepted, which a full disk needs. Set when the cluster opens."""
 
-    def __init__(
-        self, state: ClusterState, nodes: Mapping[str, LiveNode], system: System, on_wipe: Callable[[str], None]
-    ) -> None:
+    def __init__(self, state: LiveState, nodes: Mapping[str, LiveNode], on_wipe: Callable[[str], None]) -> None:
         self._nodes = nodes
-        self._system = system
+        self._system = state.system
         self._plan = state.plan
         self._history = state.history
         self._timeline = state.timeline

@@ -2,8 +2,8 @@
 
 from collections.abc import Collection, Mapping, Sequence
 
-from bench.backends.live.files import RunFiles
 from bench.backends.live.ports import Ports
+from bench.backends.live.state import RunFiles
 from bench.systems.protocol import NodePlan, SystemDefinition
 from faults.links import CLIENT, LOCALHOST, Address, Link, Route, peer_links
 

@@ -6,24 +6,18 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
+from pathlib import Path
 
 from bench.backends.live.application import LiveApplication
 from bench.backends.live.bypasses import Bypass, Bypasses
 from bench.backends.live.external_clients import ExternalClients
+from bench.backends.live.layout import API_BASE, OWN_API_BASE, lay_out_application
 from bench.backends.live.node import LiveNode
 from bench.backends.live.program import LiveProgram
+from bench.backends.live.state import LiveState
 from bench.backends.live.toxiproxy_api import ToxiproxyApi
-from bench.core.timeline import (
-    BenchFailed,
-    Bypassed,
-    HalfClosed,
-    LinksUsed,
-    NoPacketDrops,
-    RoundsPlanned,
-    Timeline,
-    select,
-)
-from bench.systems.protocol import System
+from bench.core.timeline import BenchFailed, Bypassed, HalfClosed, LinksUsed, NoPacketDrops, RoundsPlanned, select
+from bench.systems.protocol import NodePlan
 from faults import stalls
 from faults.active import ActiveFaults
 from faults.host import host
@@ -32,7 +26,7 @@ from faults.links import CLIENT, UP, Address, Link, LinkProxy, LinkState, Mode, 
 from faults.network.child_sockets import why_no_packet_drops
 from faults.network.datagrams import DatagramRelay
 from faults.network.proxies import ToxiproxyNetwork
-from faults.network.toxiproxy import ToxiproxyServer
+from faults.network.toxiproxy import ToxiproxyServer, servers_by_source
 from faults.syscalls.interceptor import DatagramFilters, SyscallInterceptor
 
 CLIENT_BYPASS_ADVICE = (
@@ -53,40 +47,42 @@ SUSPENSION_POLL_S = stalls.MIN_STALL_S / 4
 class LiveLinks(Links):
     """The links between `nodes`, `applications` and clients, which work only while they are `opened`.
 
-    `seed` decides which datagrams are lost.
     `proxies` and `faults` raise RuntimeError before the links are opened, and stay readable afterwards.
     """
 
     def __init__(
         self,
+        state: LiveState,
         nodes: Mapping[str, LiveNode],
         applications: Mapping[str, LiveApplication],
-        system: System,
-        timeline: Timeline,
-        seed: int,
         external: ExternalClients,
+        toxiproxy_binary: Path,
     ) -> None:
+        self._state = state
+        self._system = state.system
+        self._timeline = state.timeline
         self._external = external
+        self._toxiproxy_binary = toxiproxy_binary
         self._nodes = nodes
         self._applications = applications
+        self._dials: dict[str, Mapping[Address, Address]] = {}
+        """Each application's map from node address to proxy address."""
         self._have_been_faulty: set[Link] = set()
         self._half_closed: set[Link] = set()
         self._to_applications: list[Bypass] = []
         """The connections that an application has accepted. They matter only once their link has a fault."""
-        self._system = system
-        self._timeline = timeline
         self._forwarded_s = stalls.awake_s()
         """The last time at which no Toxiproxy was suspended."""
         self._activity_noted_s = 0.0
         self._changed_s = 0.0
         """The time at which a fault last began or ended, or a node started."""
-        self._rng = random.Random(f"{seed}/datagrams")
+        self._rng = random.Random(f"{state.plan.seed}/datagrams")
         self._dropped_datagrams = Counter[Link]()
         self._datagram_relay: DatagramRelay | None = None
         self._scanner = ThreadPoolExecutor(1, "bypasses")
         self._last_scan: Future[frozenset[Link]] | None = None
-        self.bypasses = Bypasses((), system.definition.udp_ports)
-        self.api = ToxiproxyApi(timeline)
+        self.bypasses = Bypasses((), state.system.definition.udp_ports)
+        self.api = ToxiproxyApi(state.timeline)
         self._proxies: ToxiproxyNetwork | None = None
 
     @property
@@ -122,10 +118,31 @@ class LiveLinks(Links):
                     self._datagram_relay.close()
                 self.wait_for_scan()
 
-    def add_application(self, name: str, server: ToxiproxyServer) -> None:
-        """Start the server that has the routes of a new application."""
+    def new_servers(self, routes: Collection[Route]) -> dict[str, ToxiproxyServer]:
+        """Return a Toxiproxy server, not yet started, for each node, application or client at which a route begins."""
+        api_address = partial(self._state.ports.first_free, OWN_API_BASE)
+        return servers_by_source(self._toxiproxy_binary, routes, api_address, self._state.recording.toxiproxy_log)
+
+    def add_application(self, name: str, plans: Mapping[str, NodePlan]) -> None:
+        """Start the proxies from an application to the nodes, unless an earlier application of this name has them."""
+        if name in self._dials:
+            return
+        ports = self._state.ports
+        dial, routes = lay_out_application(name, plans, ports, self._system.definition.fixed_ports)
+        for number, route in enumerate(routes):
+            if route.port_name in plans[route.link.target].externals:  # The history lacks these requests.
+                routes[number] = self._external.via_relay(route)
+        server = self.new_servers(routes)[name]
+        self.api.serve(self.proxies, name, ports.first_free(API_BASE).port)
         self.proxies.add_client(name, server)
         self._add_routes(server.routes)
+        self._dials[name] = dial
+
+    def new_interceptor(self, application: str) -> SyscallInterceptor:
+        """Return a syscall interceptor that redirects the application's traffic to its own links."""
+        interceptor = SyscallInterceptor(self._dials[application], datagram_filters=self.datagram_filters(application))
+        self.follow_connections(interceptor)
+        return interceptor
 
     def _add_routes(self, routes: Collection[Route]) -> None:
         self.bypasses.add_routes(routes)

@@ -33,6 +33,20 @@ NOT_RECEIVED = re.compile(
 """Words that mark a failed snapshot transfer, the sending side, or an operator's snapshot request."""
 
 
+class MergedLog(logging.FileHandler):
+    """A handler that logs to `file`, with times since the monotonic `zero_s`. Records need a `node` field."""
+
+    def __init__(self, file: Path, zero_s: float) -> None:
+        super().__init__(file, delay=True)
+        self.setFormatter(RunFormatter(zero_s, prefix="%(node)-4s "))
+
+    def add_warning(self, message: str) -> None:
+        record = logging.LogRecord("bench", logging.WARNING, __file__, 0, message, None, None)
+        record.node = "-"
+        record.created = time.time()
+        self.handle(record)
+
+
 class ErrorScanner:
     """A log scanner that records error lines, and the lines listed in `expected`, in the timeline."""
 
@@ -64,13 +78,6 @@ def reports_received_snapshot(line: str) -> bool:
     return "snapshot" in line and bool(RECEIVED_SNAPSHOT.search(line)) and not NOT_RECEIVED.search(line)
 
 
-def merged_log_handler(file: Path, zero_s: float) -> logging.FileHandler:
-    """Return a handler that logs to `file`, with times since the monotonic `zero_s`. Records need a `node` field."""
-    stream = logging.FileHandler(file, delay=True)
-    stream.setFormatter(RunFormatter(zero_s, prefix="%(node)-4s "))
-    return stream
-
-
 def parse_line(text: str) -> LogLine | None:
     """Parse a line of the merged log. Return None for one that continues an earlier line, as in a traceback."""
     found = MERGED_LINE.match(text)
@@ -80,11 +87,3 @@ def parse_line(text: str) -> LogLine | None:
 def last_lines(output: str, count: int = LAST_LINES) -> str:
     """Return the last `count` lines of a program's output, indented for an error message, or "nothing"."""
     return "\n  ".join(output.splitlines()[-count:]) or "nothing"
-
-
-def log_warning(stream: logging.Handler, message: str) -> None:
-    """Write a warning from the bench to the merged log."""
-    record = logging.LogRecord("bench", logging.WARNING, __file__, 0, message, None, None)
-    record.node = "-"
-    record.created = time.time()
-    stream.handle(record)

@@ -1,6 +1,5 @@
 """One live node across restarts: its process, its version and its disk. Each start is an *incarnation*."""
 
-import logging
 import signal
 from collections import Counter
 from collections.abc import Callable, Mapping
@@ -10,13 +9,12 @@ from pathlib import Path
 from bench.backends.live.log import EXIT_LINES, last_lines
 from bench.backends.live.ports import listening_program
 from bench.backends.live.program import LiveProgram
+from bench.backends.live.state import LiveState
 from bench.backends.live.versions import Footprint
 from bench.checkers.majorities import DYING_S
-from bench.cluster.backend.state import Lifecycle
-from bench.core.case import Plan
 from bench.core.errors import DidNotStartError
-from bench.core.timeline import Exited, Killed, PortTaken, ShutDown, Signalled, Started, Timeline, VersionRan
-from bench.systems.protocol import NodePlan, RunningNode, System
+from bench.core.timeline import Exited, Killed, PortTaken, ShutDown, Signalled, Started, VersionRan
+from bench.systems.protocol import NodePlan, RunningNode
 from faults.active import ActiveFaults
 from faults.disk.power_loss import SyncTracker
 from faults.host import host
@@ -30,27 +28,16 @@ DAEMON_HINT = ": it exited with status 0, as a daemon does; run it in the foregr
 class LiveNode(LiveProgram):
     """One node's process and disk, across restarts. Hold `faults.lock` to start or stop it.
 
-    `lifecycle` returns the cluster's current stage. `on_hang` runs before the bench kills a node that has ignored a
-    graceful shutdown.
+    `on_hang` runs before the bench kills a node that has ignored a graceful shutdown.
     """
 
     def __init__(
-        self,
-        plan: NodePlan,
-        cluster_plan: Plan,
-        system: System,
-        timeline: Timeline,
-        faults: ActiveFaults[str, NodeState],
-        lifecycle: Callable[[], Lifecycle],
-        on_hang: Callable[[], object],
+        self, plan: NodePlan, cluster: LiveState, faults: ActiveFaults[str, NodeState], on_hang: Callable[[], object]
     ) -> None:
-        super().__init__(plan.name, faults)
-        self._cluster_plan = cluster_plan
-        self._system = system
-        self._timeline = timeline
-        self._lifecycle = lifecycle
+        super().__init__(plan.name, cluster, faults)
+        self._system = cluster.system
         self._on_hang = on_hang
-        self.synced = SyncTracker(plan.data, cluster_plan.settings.disk or "ext4")
+        self.synced = SyncTracker(plan.data, cluster.plan.settings.disk or "ext4")
         self.watcher = FileWatcher(plan.data)
         self.plan = replace(plan, synced=self.synced, watcher=self.watcher)
         self.disk_hits = Counter[str]()
@@ -116,7 +103,11 @@ class LiveNode(LiveProgram):
             if incarnation.process.exit_code != 0 and not self._is_port_taken:
                 self._check_ports()  # A node can take seconds to listen, and another program may have been faster.
             why = DAEMON_HINT if incarnation.process.exit_code == 0 else ""
-            if not why and not self._lifecycle().has_been_ready and (hint := self._system.why_exited_early(self.plan)):
+            if (
+                not why
+                and not self._cluster.lifecycle.has_been_ready
+                and (hint := self._system.why_exited_early(self.plan))
+            ):
                 why = f": {hint}"
             raise DidNotStartError(f"{self.name} did not start{why}; last output: {last_lines(incarnation.printed())}")
         is_ready = self.state == "running" and self._system.is_ready(self.plan)
@@ -154,7 +145,7 @@ class LiveNode(LiveProgram):
 
     # Starting and stopping
 
-    def start(self, peers: Mapping[str, NodePlan], log: logging.Handler, *, bootstrap: bool) -> None:
+    def start(self, peers: Mapping[str, NodePlan], *, bootstrap: bool) -> None:
         """Start a process. With `bootstrap`, a node without data takes part in bootstrapping the cluster."""
         self._is_port_taken = False
         self._exited_s = None
@@ -163,7 +154,7 @@ class LiveNode(LiveProgram):
         has_clients = self.name not in self._system.definition.without_clients
         self._timeline.record(Started(self._timeline.clock(), self.name, self.plan.role, has_clients))
         self.incarnation = self._system.start(
-            self.plan, self._cluster_plan, peers=peers, bootstrap=bootstrap, stream=log
+            self.plan, self._cluster.plan, peers=peers, bootstrap=bootstrap, stream=self._cluster.log
         )
         if interceptor := self.interceptor:
             interceptor.hits = self.disk_hits
@@ -189,7 +180,7 @@ class LiveNode(LiveProgram):
         incarnation = self.incarnation
         assert incarnation is not None
         since_s = self._timeline.clock()
-        grace_s = STOP_DEADLINE_S * self._cluster_plan.settings.wait_factor
+        grace_s = STOP_DEADLINE_S * self._cluster.plan.settings.wait_factor
         forced = incarnation.process.stop(grace_s, lambda: self._system.stop(self.plan), self._on_hang)
         incarnation.drain_log()
         self.incarnation = None
@@ -230,12 +221,12 @@ class LiveNode(LiveProgram):
         if number is signal.SIGKILL:
             self._timeline.record(Killed(exited_s, self.name))
         else:
-            since_s = max(0.0, exited_s - DYING_S * self._cluster_plan.settings.wait_factor)
+            since_s = max(0.0, exited_s - DYING_S * self._cluster.plan.settings.wait_factor)
             self._timeline.record(ShutDown(exited_s, self.name, code, printed, since_s=since_s))
 
     def _note_own_exit(self, incarnation: RunningNode) -> float:
         """Return when an unrequested exit was first seen, and store the external signal that caused it, if any."""
-        if self._exited_s is None and self._lifecycle().has_been_ready:
+        if self._exited_s is None and self._cluster.lifecycle.has_been_ready:
             self._ending_signal = incarnation.process.ending_signal(incarnation.printed())
         return self._note_exit()
 
@@ -243,7 +234,7 @@ class LiveNode(LiveProgram):
         """Return the time at which the exit was first seen."""
         if self._exited_s is None:
             self._exited_s = self._timeline.clock()
-            self._is_first_start = not self._lifecycle().has_been_ready
+            self._is_first_start = not self._cluster.lifecycle.has_been_ready
         return self._exited_s
 
     # Faults

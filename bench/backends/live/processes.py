@@ -1,35 +1,32 @@
 """The processes of a live cluster: starts, stops, and the reaction to nodes that exit by themselves."""
 
 import contextlib
-import logging
 import threading
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
-from pathlib import Path
+from functools import partial
 from typing import Literal, TypeVar
 
-from bench.backends.live.application import LiveApplication
-from bench.backends.live.application_factory import ApplicationFactory
+from bench.backends.live.application import LiveApplication, resolve_launch
 from bench.backends.live.joins import JoinManager
 from bench.backends.live.links import LiveLinks
 from bench.backends.live.log import last_lines
 from bench.backends.live.node import LiveNode
 from bench.backends.live.node_output import NodeOutput
 from bench.backends.live.program import LiveProgram
+from bench.backends.live.state import LiveState
 from bench.backends.live.triggers import Triggers
 from bench.backends.live.versions import fetch_version
 from bench.checkers.crashes import is_crash
 from bench.cluster.backend.injector import Injector
 from bench.cluster.backend.protocol import Watch
-from bench.cluster.backend.state import ClusterState
 from bench.core.analysis.other_clients import stop_requests
 from bench.core.errors import NodeCrashedError
 from bench.core.steps import Inject, command_of_signal
 from bench.core.timeline import Exited, Signalled, StartSuppressed, VersionSet
 from bench.systems.protocol import NodePlan, RunningNode
-from bench.systems.spec import SystemSpec
 from faults.disk import sparse_files
 from faults.kinds import Kill, Pause, Shutdown
 from faults.kinds.base import Trigger
@@ -45,7 +42,7 @@ MAX_RESTARTS = 2
 
 
 class LiveProcesses(Processes):
-    """The processes of `nodes` and `applications`, whose output goes to `log`.
+    """The processes of `nodes` and `applications`.
 
     A node is restarted after an expected exit. A crash raises NodeCrashedError in the current wait, except inside
     `supervised` or `unsupervised`.
@@ -56,25 +53,19 @@ class LiveProcesses(Processes):
 
     def __init__(
         self,
-        state: ClusterState,
+        state: LiveState,
         nodes: Mapping[str, LiveNode],
         applications: dict[str, LiveApplication],
-        application_factory: ApplicationFactory,
-        system: SystemSpec,
         links: LiveLinks,
         joins: JoinManager,
-        log: logging.Handler,
     ) -> None:
         super().__init__(state.plan.nodes, state.plan.members)
         self._nodes = nodes
         self._applications = applications
-        self._application_factory = application_factory
-        self._system = system
         self._timeline = state.timeline
         self._links = links
         self._joins = joins
         self._state = state
-        self._log = log
         self._outputs: dict[str, NodeOutput] = {}
         self.triggers = Triggers(nodes, self.faults, state.timeline)
         self._on_crash: OnCrash = "raise"
@@ -150,7 +141,7 @@ class LiveProcesses(Processes):
             self.starts[node] += 1
             self._restarts[node] = 0
             self[node].plan = replace(self[node].plan, datagram_filters=self._links.datagram_filters(node))
-            self[node].start(self.plans, self._log, bootstrap=node in self.founders)
+            self[node].start(self.plans, bootstrap=node in self.founders)
             if interceptor := self[node].interceptor:
                 self._links.follow_connections(interceptor)
             self[node].note_version()
@@ -210,12 +201,15 @@ class LiveProcesses(Processes):
     def program(self, name: str) -> RunningProgram:
         if name in self._applications:
             return self._applications[name]
-        assert isinstance(self._log, logging.FileHandler)
-        output = NodeOutput(self[name], Path(self._log.baseFilename), self._timeline)
+        output = NodeOutput(self[name], self._state.recording.log, self._timeline)
         return self._outputs.setdefault(name, output)
 
     def add_application(self, name: str, launch: Launch) -> None:
-        application = self._application_factory.create(name, launch, self.plans, self.faults)
+        self._state.lifecycle.require_open()
+        launch = resolve_launch(name, launch, self.plans)
+        self._links.add_application(name, self.plans)
+        new_interceptor = partial(self._links.new_interceptor, name)
+        application = LiveApplication(name, launch, self._state, self.faults, new_interceptor)
         with self.faults.lock:
             self.faults.extend([name])
             self._applications[name] = application
@@ -279,7 +273,7 @@ class LiveProcesses(Processes):
         return self._program(node).why_clock_jump_missed()
 
     def set_version(self, node: str, system: str | None = None) -> None:
-        version = fetch_version(self._system, system)
+        version = fetch_version(self._state.spec, system)
         self[node].plan = replace(self[node].plan, version=version)
         self._timeline.record(VersionSet(self._state.now_s, node, version.name))
 

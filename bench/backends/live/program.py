@@ -2,6 +2,7 @@
 
 import psutil
 
+from bench.backends.live.state import LiveState
 from bench.systems.protocol import RunningNode
 from faults.active import ActiveFaults
 from faults.nodes import NodeState
@@ -19,8 +20,10 @@ CLOCK_RETRY_S = 0.02
 class LiveProgram:
     """A node or application process, across restarts. `faults.states[name]` holds its active faults."""
 
-    def __init__(self, name: str, faults: ActiveFaults[str, NodeState]) -> None:
+    def __init__(self, name: str, cluster: LiveState, faults: ActiveFaults[str, NodeState]) -> None:
         self.name = name
+        self._cluster = cluster
+        self._timeline = cluster.timeline
         self._faults = faults
         self.incarnation: RunningNode | None = None
         """The latest process, until it is reaped."""

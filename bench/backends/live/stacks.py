@@ -5,15 +5,13 @@ import threading
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from pathlib import Path
 
 from bench.backends.live.node import LiveNode
+from bench.backends.live.state import LiveState
 from bench.checkers.liveness import ACCESSES, healthy_majority_is_available
 from bench.cluster.backend.protocol import Stacks
-from bench.cluster.backend.state import ClusterState
 from bench.core.timeline import DumpReason, StacksDumped, select
 from bench.core.verdict import Verdict
-from bench.systems.protocol import System
 from bench.systems.stacks.hook_files import hooks_requested, why_no_hook
 from bench.systems.stacks.python import has_event_loop
 from bench.systems.stacks.runtimes import threads_of
@@ -28,16 +26,12 @@ MAX_OUTAGES = 5
 
 
 class LiveStacks(Stacks):
-    """Writes thread stack dumps of `nodes` below the run's `folder`, and records summaries in the timeline."""
+    """Writes thread stack dumps of `nodes` below the run's folder, and records summaries in the timeline."""
 
-    def __init__(
-        self, state: ClusterState, processes: Processes, nodes: Mapping[str, LiveNode], system: System, folder: Path
-    ) -> None:
+    def __init__(self, state: LiveState, processes: Processes, nodes: Mapping[str, LiveNode]) -> None:
         self._state = state
         self._processes = processes
         self._nodes = nodes
-        self._system = system
-        self._folder = folder
         self._outages_s: set[float | None] = set()
         """The start times of the outages that already have a dump."""
 
@@ -58,7 +52,7 @@ class LiveStacks(Stacks):
         node = self._nodes[name]
         at_s = self._state.now_s
         try:
-            text = self._system.stacks(node.plan)
+            text = self._state.system.stacks(node.plan)
             may_stop = dump_reason is not DumpReason.HEALTH
             threads = threads_of(node.pids(), may_stop=may_stop) if text is None else from_text(text)
         except NoStacksError as error:
@@ -67,7 +61,7 @@ class LiveStacks(Stacks):
             file = node.plan.folder / f"stacks-{at_s:.1f}-{dump_reason}.txt"
             file.write_text(text or as_text(threads))
             problem = why_no_hook() if has_event_loop(threads) and not hooks_requested() else ""
-            path = str(file.relative_to(self._folder))
+            path = str(file.relative_to(self._state.recording.folder))
             dumped = StacksDumped(at_s, name, dump_reason, counted_stacks(threads), path, problem)
         self._state.timeline.record(dumped)
         return dumped

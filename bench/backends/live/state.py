@@ -1,45 +1,71 @@
-"""The state of a live cluster, whose evidence includes the stalls of the machine."""
+"""The state that all parts of a live cluster share."""
 
 import threading
 from collections.abc import Collection
+from pathlib import Path
+from typing import Protocol
 
 from bench.backends.live.capabilities import why_unsupported_here
-from bench.backends.live.files import RunFiles
-from bench.cluster.backend.state import ClusterState, Lifecycle
+from bench.backends.live.log import MergedLog
+from bench.backends.live.ports import Ports
+from bench.cluster.backend.state import ClusterState, Lifecycle, Recorder
 from bench.core.case import Plan
 from bench.core.evidence import Evidence
 from bench.core.timeline import BenchStalled
-from bench.systems.protocol import System
 from bench.systems.spec import SystemSpec
 from faults import stalls
 from faults.unpatched import time
 
 
+class RunFiles(Recorder, Protocol):
+    """The files of a live run. `bench.runs.store` decides where they are."""
+
+    zero_s: float
+    """The monotonic clock's reading at the start of the run."""
+    folder: Path
+    log: Path
+    toxiproxy_log: Path
+    prometheus_log: Path
+    prometheus_folder: Path
+
+    def node_folder(self, node: str) -> Path: ...
+
+    def trace_file(self, node: str) -> Path: ...
+
+    def evidence(self) -> Evidence: ...
+
+    def stop_recording(self) -> None: ...
+
+
 class LiveState(ClusterState):
-    def __init__(
-        self, plan: Plan, system: System, recording: RunFiles, needs: Collection[str], left_out: Collection[str]
-    ) -> None:
-        spec = SystemSpec.parse(plan.system)
+    """A live cluster's state, with its system adapter, files and ports. Its evidence includes the machine's stalls."""
+
+    def __init__(self, plan: Plan, recording: RunFiles, needs: Collection[str], left_out: Collection[str]) -> None:
+        self.spec = SystemSpec.parse(plan.system)
+        self.system = self.spec.create_adapter()
+        definition = self.system.definition
         super().__init__(
             plan,
             recording,
             lambda: time.monotonic() - recording.zero_s,
-            lambda need: why_unsupported_here(need, spec) or system.definition.why_unsupported(need),
-            guarantees=system.definition.guarantees,
-            expected=system.definition.expected,
-            without_clients=system.definition.without_clients,
+            lambda need: why_unsupported_here(need, self.spec) or definition.why_unsupported(need),
+            guarantees=definition.guarantees,
+            expected=definition.expected,
+            without_clients=definition.without_clients,
             needs=needs,
             left_out=left_out,
             lifecycle=Lifecycle.NEW,
         )
-        self._recording = recording
+        self.recording = recording
+        self.log = MergedLog(recording.log, recording.zero_s)
+        self.ports = Ports()
         self._stalls_noted = len(stalls.periods())
         self._stalls_lock = threading.Lock()
 
     def read_clock(self) -> tuple[float, float]:
         """Return the seconds since the run began, and the total seconds for which the machine has stalled the bench."""
         monotonic_s, stalled_s = stalls.CLOCK.read()
-        return monotonic_s - self._recording.zero_s, stalled_s
+        return monotonic_s - self.recording.zero_s, stalled_s
 
     def evidence(self) -> Evidence:
         if self.lifecycle.is_open:
@@ -47,7 +73,7 @@ class LiveState(ClusterState):
         return super().evidence()
 
     def record_stalls(self) -> None:
-        zero_s = self._recording.zero_s
+        zero_s = self.recording.zero_s
         with self._stalls_lock:
             for stall in stalls.periods()[self._stalls_noted :]:
                 self._stalls_noted += 1

@@ -63,7 +63,7 @@ class ProxiedNetwork(Network):
                     LinkProxy(route.link, servers[route.link.source].api, route.name) for route in self.proxies.routes
                 ]
 
-        links = ProxiedLinks({}, {}, system=Mock(), timeline=Mock(), seed=0, external=Mock(messages=Counter()))
+        links = ProxiedLinks(Mock(), {}, {}, external=Mock(messages=Counter()), toxiproxy_binary=Mock())
         backend = SimpleNamespace(
             nodes=("a", "b"),
             now_s=0.0,

@@ -65,7 +65,7 @@ def planned() -> Plan:
 @pytest.fixture
 def bypassing(planned: Plan, tmp_path: Path, toxiproxy: Path) -> Iterator[LiveCluster]:
     with unopened(planned, tmp_path, toxiproxy) as live:
-        live.backend.system = BypassingSystem("cy")
+        live.backend.system = live.backend.state.system = BypassingSystem("cy")
         with live:
             yield live
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import logging
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from unittest.mock import MagicMock
@@ -17,15 +15,15 @@ from bench.backends.live.links import LiveLinks
 from bench.backends.live.node import LiveNode
 from bench.backends.live.ports import Ports
 from bench.backends.live.processes import MAX_RESTARTS, LiveProcesses
+from bench.backends.live.state import LiveState
 from bench.backends.live.triggers import Triggers
 from bench.backends.live.waiting import wait_until
 from bench.cluster.backend.protocol import Watch
-from bench.cluster.backend.state import ClusterState, Lifecycle
+from bench.cluster.backend.state import Lifecycle
 from bench.core.errors import NodeCrashedError
 from bench.core.history import History
 from bench.core.timeline import Exited, FileDamaged, Killed, Started, Triggered, select
 from bench.systems.protocol import NodePlan
-from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from bench.systems.wire.http_api import HttpApi
 from faults.active import ActiveFaults
 from faults.kinds import Trigger
@@ -46,24 +44,21 @@ class OneNode:
     def __init__(self, folder: Path, ports: Ports) -> None:
         (folder / "system.toml").write_text(CONFIG)
         (own := folder / "nodes" / "n1").mkdir(parents=True)
-        self.system = SystemSpec.parse(str(folder)).create_adapter()
-        self.state = ClusterState(plan(1), None, time.monotonic, lambda _: None, guarantees={})
+        recording = MagicMock(zero_s=0.0, log=folder / "log")
+        self.state = LiveState(plan(1, system=str(folder)), recording, needs=(), left_out=())
+        self.state.lifecycle = Lifecycle.READY
         self.timeline = self.state.timeline
         self.fail = own / "fail"
         self.faults = ActiveFaults(["n1"], HEALTHY, lambda _: None)
         at = {name: ports.first_free(20_000) for name in ("client", "peer", "gossip")}
         layout = NodePlan("n1", at["client"], at["client"], at["client"], at["peer"], own, own / "trace", 0.0, {}, at)
-        self.node = LiveNode(
-            layout, plan(1), self.system, self.timeline, self.faults, lambda: Lifecycle.READY, lambda: None
-        )
+        self.node = LiveNode(layout, self.state, self.faults, lambda: None)
         self.nodes = {"n1": self.node}
 
     def processes(self) -> LiveProcesses:
         joins = JoinManager(self.state, joins_before_start=False)
         links = MagicMock(datagram_filters=lambda _: {})
-        processes = LiveProcesses(
-            self.state, self.nodes, {}, MagicMock(), DEFAULT_SYSTEM, links, joins, logging.NullHandler()
-        )
+        processes = LiveProcesses(self.state, self.nodes, {}, links, joins)
         processes.opened(before_start=MagicMock(), poll_statuses=MagicMock())  # The fixture kills the node.
         return processes
 
@@ -73,13 +68,14 @@ def one(tmp_path: Path, ports: Ports, interceptor: None) -> Iterator[OneNode]:
     yield (one := OneNode(tmp_path, ports))
     one.node.kill_or_reap()
     one.node.synced.close()
+    one.state.log.close()
 
 
 def test_a_node_returns_its_own_exit_but_not_a_kill(one: OneNode) -> None:
-    one.node.start({"n1": one.node.plan}, logging.NullHandler(), bootstrap=True)
+    one.node.start({"n1": one.node.plan}, bootstrap=True)
     assert one.node.kill_or_reap() is None
     one.fail.touch()
-    one.node.start({"n1": one.node.plan}, logging.NullHandler(), bootstrap=True)
+    one.node.start({"n1": one.node.plan}, bootstrap=True)
     wait_until(lambda: one.node.has_exited, "n1 exits")
     exited = one.node.kill_or_reap()
     assert exited is not None
@@ -106,7 +102,7 @@ def test_a_supervised_node_that_keeps_crashing_gets_a_few_restarts(one: OneNode)
 
 def test_disks_damage_restore_and_wipe_a_folder(one: OneNode) -> None:
     wiped, file = list[str](), one.node.plan.data / "log"
-    disks = LiveDisks(one.state, one.nodes, one.system, wiped.append)
+    disks = LiveDisks(one.state, one.nodes, wiped.append)
     file.parent.mkdir(exist_ok=True)
     file.write_bytes(b"entries")
     disks.copy("n1")
@@ -127,7 +123,7 @@ def test_links_drop_and_count_datagrams_only_during_a_cut(one: OneNode) -> None:
         faults = ActiveFaults([link], UP, lambda _: None)
 
     external = ExternalClients(History(), one.timeline, HttpApi())
-    links = LinksWithoutProxies(one.nodes, {}, one.system, one.timeline, seed=0, external=external)
+    links = LinksWithoutProxies(one.state, one.nodes, {}, external, Path("toxiproxy"))
     (drops,) = links.datagram_filters("n2").values()
     hits = links.count_hits([link], LinkState(loss=1.0))
     with links.faults.applied([link], LinkState(cut=Mode.BLACKHOLE)):

@@ -5,9 +5,9 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import cast
 
-from bench.backends.live.files import RunFiles
 from bench.backends.live.layout import lay_out, lay_out_application
 from bench.backends.live.ports import Ports
+from bench.backends.live.state import RunFiles
 from bench.systems.spec import SystemSpec
 
 
