@@ -62,16 +62,20 @@ def serving(
     name: str, cluster: LiveCluster, stop_requests: StopRequests, listener: socket.socket | None = None
 ) -> Iterator[Commands]:
     """Serve the control API and list the cluster in the registry during the block. Call this in `registry.reserved`."""
-    cluster.backend.memory_limit.apply(WINDOW_S)
-    cluster.backend.links.api.recording = partial(recording_commands, cluster)
+    backend = cluster.backend
+    # The cluster may stay up all day, so limit its memory.
+    backend.state.retention_s = WINDOW_S
+    for node in cluster.nodes:
+        backend.processes[node].synced.copy_to_disk(backend.recording.folder)
+    backend.links.api.recording = partial(recording_commands, cluster)
     token = secrets.token_urlsafe(32)
     commands = Commands(cluster, lambda by: stop_requests.put(f"taken down by: {by}"))
     server = ControlServer(control_app(token, commands.table, _dashboard(cluster, commands)), listener)
     server.start()
-    threading.Thread(target=cluster.backend.stacks.dump, args=(DumpReason.HEALTH,), name="stacks", daemon=True).start()
+    threading.Thread(target=backend.stacks.dump, args=(DumpReason.HEALTH,), name="stacks", daemon=True).start()
     try:
-        folder = str(cluster.backend.recording.folder)
-        with cluster.backend.processes.unsupervised():
+        folder = str(backend.recording.folder)
+        with backend.processes.unsupervised():
             registry.register(name, registry.RegistryEntry(server.url, token, os.getpid(), folder))
             yield commands
     finally:

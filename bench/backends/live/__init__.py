@@ -17,7 +17,7 @@ The modules are listed from the lowest layer up. `backend` connects the others, 
 * `connections`, `clients`: the bench's clients. `external_clients`: other clients, such as curl.
 * `waiting`: polling for a condition. `startup`: the waits during the cluster's first start.
 * `statuses`, `log`, `stacks`, `watchdog`: the observers of statuses, output, threads and the bench itself.
-* `monitoring`: Prometheus. `memory`: the limit on what a long run keeps in memory.
+* `monitoring`: Prometheus.
 * `backend`: `LiveBackend` and `LiveCluster`.
 
 This package reaches nodes only through `bench.systems.protocol`.

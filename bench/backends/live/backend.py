@@ -25,7 +25,6 @@ from bench.backends.live.joins import JoinManager
 from bench.backends.live.layout import API_BASE, lay_out
 from bench.backends.live.links import LiveLinks
 from bench.backends.live.log import ErrorScanner, last_lines, reports_received_snapshot
-from bench.backends.live.memory import MemoryLimit
 from bench.backends.live.monitoring.prometheus import Prometheus
 from bench.backends.live.node import LiveNode
 from bench.backends.live.ports import Ports
@@ -157,7 +156,6 @@ class LiveBackend(Backend):
         self.processes: LiveProcesses = LiveProcesses(state, nodes, applications, self.links, self._joins)
         self.disks: LiveDisks = LiveDisks(state, nodes, self._joins.on_wipe)
         self.stacks: LiveStacks = LiveStacks(state, self.processes, nodes)
-        self.memory_limit = MemoryLimit(state.history, timeline, nodes, state.recording.folder)
         return Mechanisms(self.processes, self.disks, self.links)
 
     @contextlib.contextmanager
@@ -284,7 +282,7 @@ class LiveBackend(Backend):
             program.watch()
         self.processes.adopt_signals()
         self.disks.maintain()
-        self.memory_limit.maintain()
+        self.state.discard_old_evidence()
         self._record_overload()
         return self.links.maintain()
 

@@ -16,6 +16,9 @@ from bench.systems.spec import SystemSpec
 from faults import stalls
 from faults.unpatched import time
 
+DISCARD_INTERVAL_S = 5.0
+"""The pause between two removals of old evidence from memory."""
+
 
 class RunFiles(Recorder, Protocol):
     """The files of a live run. `bench.runs.store` decides where they are."""
@@ -59,6 +62,9 @@ class LiveState(ClusterState):
         self.recording = recording
         self.log = MergedLog(recording.log, recording.zero_s)
         self.ports = Ports()
+        self.retention_s: float | None = None
+        """How long evidence stays in memory. Tests and the recovery phase read it there, so they need it unlimited."""
+        self._discarded_s = 0.0
         self._stalls_noted = len(stalls.periods())
         self._stalls_lock = threading.Lock()
 
@@ -78,3 +84,11 @@ class LiveState(ClusterState):
             for stall in stalls.periods()[self._stalls_noted :]:
                 self._stalls_noted += 1
                 self.timeline.record(BenchStalled(stall.until_s - zero_s, stall.since_s - zero_s, stall.lasted_s))
+
+    def discard_old_evidence(self) -> None:
+        """Drop evidence older than `retention_s` from memory, but not from disk. Call this periodically."""
+        now_s = self.now_s
+        if self.retention_s is not None and now_s >= self._discarded_s + DISCARD_INTERVAL_S:
+            self._discarded_s = now_s
+            self.history.discard_before(now_s - self.retention_s)
+            self.timeline.discard_before(now_s - self.retention_s)

@@ -12,7 +12,7 @@ from tests.plans import plan
 
 def test_old_evidence_leaves_the_memory_and_stays_on_disk(tmp_path: Path, toxiproxy: Path) -> None:
     with unopened(plan(1), tmp_path, toxiproxy) as cluster, cluster:
-        cluster.backend.memory_limit.apply(0)
+        cluster.backend.state.retention_s = 0
         for key in "abc":
             cluster.put(key, "v")
         cluster.wait_until(lambda: not list(cluster.history), "the history has left the memory")
