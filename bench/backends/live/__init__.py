@@ -9,7 +9,7 @@ The modules are listed from the lowest layer up. `backend` connects the others, 
 * `layout`, `ports`: the addresses and folders of a cluster. `capabilities`: the faults that it supports.
 * `state`: the system adapter, files, evidence and clock that all parts share.
 * `node`, `application`: one node, and one user program. Both are a `program`, a process with its faults.
-  `versions`: upgrades and downgrades. `node_output`: a node's log as a test reads it.
+  `versions`: upgrades and downgrades.
 * `links`: Toxiproxy and datagrams, with `bypasses`. `disks`: the data folders.
 * `toxiproxy_api`: the user's own changes to Toxiproxy.
 * `joins`: adding members. `triggers`: faults at a file syscall or a log line.

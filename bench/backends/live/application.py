@@ -131,9 +131,9 @@ class LiveApplication(LiveProgram):
         if self.has_exited:
             with self._faults.lock:
                 if self.has_exited:
-                    self.kill()
+                    self.kill_or_reap()
 
-    def kill(self) -> None:
+    def kill_or_reap(self) -> None:
         """Send SIGKILL to the application, and record whether it was killed or had already exited."""
         if incarnation := self.incarnation:
             has_exited = self.has_exited

@@ -2,18 +2,29 @@
 
 import signal
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from bench.backends.live.log import EXIT_LINES, last_lines
+from bench.backends.live.log import EXIT_LINES, last_lines, parse_line
 from bench.backends.live.ports import listening_program
 from bench.backends.live.program import LiveProgram
 from bench.backends.live.state import LiveState
 from bench.backends.live.versions import Footprint
 from bench.checkers.majorities import DYING_S
 from bench.core.errors import DidNotStartError
-from bench.core.timeline import Exited, Killed, PortTaken, ShutDown, Signalled, Started, VersionRan
+from bench.core.timeline import (
+    Exit,
+    Exited,
+    Killed,
+    PortTaken,
+    ShutDown,
+    Signalled,
+    Started,
+    Stopped,
+    VersionRan,
+    select,
+)
 from bench.systems.protocol import NodePlan, RunningNode
 from faults.active import ActiveFaults
 from faults.disk.power_loss import SyncTracker
@@ -52,6 +63,9 @@ class LiveNode(LiveProgram):
         """The external signal that ended the process, once `_exited_s` is set."""
         self._pausing_signal: signal.Signals | None = None
         """The last result of `ManagedProcess.pausing_signal`."""
+        self._log_offset = 0
+        self._lines: list[str] = []
+        """The node's lines in the merged log, up to the byte `_log_offset`."""
 
     # State
 
@@ -142,6 +156,38 @@ class LiveNode(LiveProgram):
         if printed:
             description += f"; last output: {last_lines(printed)}"
         return description
+
+    # `RunningProgram`, for a test that waits for a line or an exit
+
+    @property
+    def exit_code(self) -> int | None:
+        if incarnation := self.incarnation:
+            return incarnation.process.exit_code
+        stops = [stop for stop in select(self._timeline, Stopped) if stop.node == self.name]
+        if not stops:
+            return None
+        return stops[-1].exit_code if isinstance(stops[-1], Exit) else -signal.SIGKILL
+
+    def lines(self) -> Sequence[str]:
+        if incarnation := self.incarnation:
+            incarnation.printed()  # Reads what is waiting in its pipe.
+        with self._cluster.recording.log.open("rb") as log:
+            log.seek(self._log_offset)
+            whole, newline, _ = log.read().rpartition(b"\n")
+        self._log_offset += len(whole + newline)
+        parsed = map(parse_line, whole.decode(errors="replace").split("\n"))
+        self._lines += [line.message for line in parsed if line and line.node == self.name]
+        return self._lines
+
+    def describe(self) -> str:
+        lines = self.lines()
+        return f"{self.state}; last output: {lines[-1] if lines else 'nothing'}"
+
+    def accept_exit(self) -> None:
+        """Do nothing: a node's exit is a crash unless the system config lists it in `expected`."""
+
+    def check(self) -> None:
+        """Do nothing: the checks report a node's exit."""
 
     # Starting and stopping
 

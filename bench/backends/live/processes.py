@@ -14,8 +14,6 @@ from bench.backends.live.joins import JoinManager
 from bench.backends.live.links import LiveLinks
 from bench.backends.live.log import last_lines
 from bench.backends.live.node import LiveNode
-from bench.backends.live.node_output import NodeOutput
-from bench.backends.live.program import LiveProgram
 from bench.backends.live.state import LiveState
 from bench.backends.live.triggers import Triggers
 from bench.backends.live.versions import fetch_version
@@ -30,7 +28,7 @@ from bench.systems.protocol import NodePlan, RunningNode
 from faults.disk import sparse_files
 from faults.kinds import Kill, Pause, Shutdown
 from faults.kinds.base import Trigger
-from faults.kinds.mechanisms import Launch, Processes, RunningProgram
+from faults.kinds.mechanisms import Launch, Processes
 from faults.nodes import DOWN, NodeState
 from faults.processes.managed import pause_all, pause_all_but_helpers
 
@@ -66,7 +64,6 @@ class LiveProcesses(Processes):
         self._links = links
         self._joins = joins
         self._state = state
-        self._outputs: dict[str, NodeOutput] = {}
         self.triggers = Triggers(nodes, self.faults, state.timeline)
         self._on_crash: OnCrash = "raise"
         self._unraised: list[Exited] = []
@@ -93,12 +90,12 @@ class LiveProcesses(Processes):
         return {name: node.plan for name, node in self._nodes.items()}
 
     def exists(self, node: str) -> bool:
-        return self._program(node).pid is not None
+        return self.program(node).pid is not None
 
     def is_running(self, node: str) -> bool:
-        return self._program(node).state == "running"
+        return self.program(node).state == "running"
 
-    def _program(self, name: str) -> LiveProgram:
+    def program(self, name: str) -> LiveNode | LiveApplication:
         return self._applications.get(name) or self._nodes[name]
 
     def responds(self, node: str) -> bool:
@@ -118,7 +115,7 @@ class LiveProcesses(Processes):
 
     def _incarnations(self, nodes: Iterable[str]) -> list[RunningNode]:
         """Return the unreaped processes of these nodes."""
-        incarnations = [self._program(node).incarnation for node in nodes]
+        incarnations = [self.program(node).incarnation for node in nodes]
         return [incarnation for incarnation in incarnations if incarnation is not None]
 
     # Starting and stopping
@@ -147,7 +144,7 @@ class LiveProcesses(Processes):
             self[node].note_version()
 
     def stop_gracefully(self, nodes: Sequence[str]) -> None:
-        first, *others = [self._applications.get(name) or self[name] for name in nodes]
+        first, *others = map(self.program, nodes)
 
         def stop_all() -> None:
             with ThreadPoolExecutor(len(nodes), "shutdown") as threads:
@@ -164,8 +161,9 @@ class LiveProcesses(Processes):
                     self[name].observe_version()
             self._end(stop_all)
 
-    def _kill_or_reap(self, node: str) -> Exited | None:
-        return self._end(self[node].kill_or_reap) if self[node].incarnation else None
+    def _kill_or_reap(self, name: str) -> Exited | None:
+        program = self.program(name)
+        return self._end(program.kill_or_reap) if program.incarnation else None
 
     def _end(self, stop: Callable[[], T]) -> T:
         """Return `stop()`, which ends processes. Scan for bypasses before it, and update the proxies after it."""
@@ -198,12 +196,6 @@ class LiveProcesses(Processes):
     def applications(self) -> Mapping[str, LiveApplication]:
         return self._applications.copy()
 
-    def program(self, name: str) -> RunningProgram:
-        if name in self._applications:
-            return self._applications[name]
-        output = NodeOutput(self[name], self._state.recording.log, self._timeline)
-        return self._outputs.setdefault(name, output)
-
     def add_application(self, name: str, launch: Launch) -> None:
         self._state.lifecycle.require_open()
         launch = resolve_launch(name, launch, self.plans)
@@ -226,22 +218,16 @@ class LiveProcesses(Processes):
     def finish_application(self, name: str) -> None:
         with self.faults.lock:
             self._applications[name].is_finished = True
-            self._kill_application(name)
-
-    def _kill_application(self, name: str) -> None:
-        if self._applications[name].incarnation:
-            self._end(self._applications[name].kill)
+            self._kill_or_reap(name)
 
     # Faults
 
     def _enforce(self, node: str, previous: NodeState, state: NodeState) -> None:
         if node in self._nodes:
             self[node].enforce_on_disk(previous, state)
-            if state.down:
-                self._kill_or_reap(node)
-        elif state.down:
-            self._kill_application(node)
-        self._program(node).enforce_on_process(previous, state)
+        if state.down:
+            self._kill_or_reap(node)
+        self.program(node).enforce_on_process(previous, state)
         if previous.paused and (self.exists(node) or self._was_stopped_by_user(node)):
             return  # A start would undo a kill that `adopt_signals` has not yet turned into a fault.
         if not previous.may_start or (previous.may_stop_node and not state.may_stop_node):
@@ -270,7 +256,7 @@ class LiveProcesses(Processes):
             pause_all(programs)
 
     def why_clock_jump_missed(self, node: str) -> str:
-        return self._program(node).why_clock_jump_missed()
+        return self.program(node).why_clock_jump_missed()
 
     def set_version(self, node: str, system: str | None = None) -> None:
         version = fetch_version(self._state.spec, system)
