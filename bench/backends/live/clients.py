@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 
 from bench.cluster.backend.protocol import ClientGroup
 from bench.core.errors import ClusterStoppedError, NoSuchNodeError
-from bench.core.operations import Access, Operation, Request
+from bench.core.operations import Operation, Request
 from bench.core.workload import ClientState, Rate
 from faults import stalls
 
@@ -25,7 +25,7 @@ REFUSAL_FACTOR = 10
 """The minimum backoff after a refusal, as a multiple of its latency."""
 
 
-class LiveClientGroup:
+class LiveClientGroup(ClientGroup):
     """A group of background clients, each sending requests from its own thread.
 
     `call` sends a request. It raises NoSuchNodeError for a vacant role ("leader"), and ClusterStoppedError after
@@ -41,34 +41,17 @@ class LiveClientGroup:
         rng: random.Random,
         on_end: Callable[[int], None] = lambda client: None,
     ) -> None:
+        super().__init__(clients, rate)
         self._call = call
         self._on_end = on_end
-        self._rate = rate
         self._random = rng.random
-        self._clients = clients
-        self._stopping = threading.Event()
         self._threads: list[threading.Thread] = []
-        self._failure: BaseException | None = None
 
     @property
     def idle(self) -> bool:
-        """Whether all clients have finished. Re-raises a client's error."""
         is_idle = not any(thread.is_alive() for thread in self._threads)  # First: a client may be failing right now.
         self._raise_failure()
         return is_idle
-
-    def keeps_sending(self, access: Access) -> bool:
-        running = (client for client in self._clients if not client.has_ended)
-        return not self._stopping.is_set() and any(access in client.accesses for client in running)
-
-    def acknowledged(self) -> int:
-        """Count acknowledged writes and admin requests. Re-raises a client's error, so that pollers fail fast."""
-        self._raise_failure()
-        return sum(client.acknowledged for client in self._clients)
-
-    def _raise_failure(self) -> None:
-        if self._failure is not None:
-            raise self._failure
 
     def start(self, *, at_once: bool = False) -> None:
         for client in self._clients:
@@ -77,9 +60,6 @@ class LiveClientGroup:
             )
             self._threads.append(thread)
             thread.start()
-
-    def stop(self) -> None:
-        self._stopping.set()
 
     def join(self, timeout_s: float) -> None:
         deadline_s = stalls.awake_s() + timeout_s

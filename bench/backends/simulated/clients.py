@@ -3,59 +3,45 @@
 from collections.abc import Callable, Sequence
 
 from bench.backends.simulated.engine import Engine
+from bench.cluster.backend.protocol import ClientGroup
 from bench.core.errors import NoSuchNodeError
-from bench.core.operations import Access, Operation, Request
+from bench.core.operations import Operation, Request
 from bench.core.workload import ClientState, Rate
 
 Call = Callable[[int, str, Request, Callable[[Operation], None]], None]
 """Sends a client's request to a node, and passes the completed operation to a callback."""
 
 
-class SimulatedClientGroup:
+class SimulatedClientGroup(ClientGroup):
     """Clients that run as events of the `engine`. `resolve` maps a name or role to a node."""
 
     def __init__(
         self, engine: Engine, call: Call, clients: Sequence[ClientState], *, rate: Rate, resolve: Callable[[str], str]
     ) -> None:
+        super().__init__(clients, rate)
         self._engine = engine
         self._call = call
         first_client = clients[0].number if clients else ""
         self._random = engine.random(f"workers/{first_client}").random
-        self._clients = clients
-        self._rate = rate
         self._resolve = resolve
-        self._running = False
         self._in_flight = 0
-        self._failure: BaseException | None = None
 
     @property
     def idle(self) -> bool:
         return not self._in_flight
 
-    def keeps_sending(self, access: Access) -> bool:
-        return self._running and any(access in client.accesses for client in self._clients if not client.has_ended)
-
-    def acknowledged(self) -> int:
-        if self._failure is not None:
-            raise self._failure
-        return sum(client.acknowledged for client in self._clients)
-
     def start(self, *, at_once: bool = False) -> None:
-        self._running = True
         for client in self._clients:
             if at_once:
                 self._send(client)
             else:
                 self._schedule_next(client, 0.0)
 
-    def stop(self) -> None:
-        self._running = False
-
     def _schedule_next(self, client: ClientState, latency_s: float) -> None:
         self._engine.after(self._rate.wait_s(latency_s, self._random()), self._send, client)
 
     def _send(self, client: ClientState) -> None:
-        if not self._running or client.next_request is None:
+        if self._stopping.is_set() or client.next_request is None:
             return
         try:
             node = self._resolve(client.node)

@@ -7,11 +7,12 @@ through a `Backend`, and faults reach only its `processes`, `disks` and `links`.
 import abc
 import contextlib
 import itertools
+import threading
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Protocol, TypeVar, runtime_checkable
+from typing import Protocol, TypeVar
 
 from bench.cluster.backend.fail_fast import FailFastMonitor
 from bench.cluster.backend.state import ClusterState
@@ -35,8 +36,7 @@ RETRY_RATE = Rate(0.2)
 """The rate at which `requesting` retries a request."""
 
 
-@runtime_checkable
-class ClientGroup(Protocol):
+class ClientGroup(abc.ABC):
     """A group of background clients, one per operation generator.
 
     Each client sends one request at a time and records it in the history. It ends when its generator does, or after
@@ -50,7 +50,14 @@ class ClientGroup(Protocol):
         cluster.wait_until(lambda: group.idle, "the last requests have completed")
     """
 
+    def __init__(self, clients: Sequence[ClientState], rate: Rate) -> None:
+        self._clients = clients
+        self._rate = rate
+        self._stopping = threading.Event()
+        self._failure: BaseException | None = None
+
     @property
+    @abc.abstractmethod
     def idle(self) -> bool:
         """Whether the last requests have completed or timed out. It has this meaning only after `stop`.
 
@@ -59,13 +66,22 @@ class ClientGroup(Protocol):
 
     def keeps_sending(self, access: Access) -> bool:
         """Return whether a client that is still running has completed a request of this kind."""
+        running = (client for client in self._clients if not client.has_ended)
+        return not self._stopping.is_set() and any(access in client.accesses for client in running)
 
     def acknowledged(self) -> int:
         """Return the number of writes and admin requests of all clients that have succeeded so far.
 
         Reads do not count. Re-raises the exception that ended a client, so that a wait for this number fails at once.
         """
+        self._raise_failure()
+        return sum(client.acknowledged for client in self._clients)
 
+    def _raise_failure(self) -> None:
+        if self._failure is not None:
+            raise self._failure
+
+    @abc.abstractmethod
     def start(self, *, at_once: bool = False) -> None:
         """Start the clients, and return without waiting for a response. Call it only once.
 
@@ -78,6 +94,7 @@ class ClientGroup(Protocol):
 
         Returns at once. Requests in flight still complete or time out; wait for `idle` to have them in the history.
         """
+        self._stopping.set()
 
 
 class Monitor(Protocol):
