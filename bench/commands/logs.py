@@ -47,7 +47,7 @@ def logs_command(follow: bool, calls: bool, run_name: str | None, node: str | No
     if node:
         require_known("node", node, (*run.manifest.plan.nodes, *evidence.applications))
     with (run.folder / store.LOG).open(errors="replace") as log:
-        own = _own_lines(evidence, node, with_calls=calls) if run.manifest.backend == "live" else []
+        own = _bench_lines(evidence, node, with_calls=calls) if run.manifest.backend == "live" else []
         for _, line in heapq.merge(_logged(log, node), own, key=lambda timed: timed[0]):
             click.echo(printable(line))
         while follow and registry.look_up(name):
@@ -74,7 +74,7 @@ def _logged(log: Iterable[str], node: str | None) -> Iterator[TimedLine]:
             yield at_s, text.rstrip("\n")
 
 
-def _own_lines(evidence: Evidence, node: str | None, *, with_calls: bool) -> list[TimedLine]:
+def _bench_lines(evidence: Evidence, node: str | None, *, with_calls: bool) -> list[TimedLine]:
     """Format the faults as log lines. `with_calls` adds the client requests to `node`, or to all nodes if None."""
     lines = [(event.at_s, "FAULT", str(event)) for event in of_faults(evidence.timeline)]
     if with_calls:

@@ -8,7 +8,7 @@ from bench.commands.common.options import GoDuration
 from bench.core.schedule import Schedule
 from bench.report.console import console, print_lines
 from bench.search.case_options import CaseOptions, find_case
-from bench.search.shrinker import SHRINK_S, Shrinker, failure_to_shrink, offer_test
+from bench.search.shrinker import SHRINK_S, Shrinker, as_test_hint, failure_to_shrink
 from faults.errors import UserError
 
 
@@ -37,4 +37,4 @@ def shrink_command(options: CaseOptions, source: str, round_file: str | None, li
     smallest, replay = Shrinker(out, runner, failed).shrink(limit_s, is_quick=limit_ms is None)
     assert smallest.run is not None
     print_run(out, smallest.run, replay, smallest.result)
-    print_lines(out, offer_test(smallest))
+    print_lines(out, as_test_hint(smallest))

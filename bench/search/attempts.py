@@ -19,15 +19,15 @@ class CaseAttempt:
     result: CaseResult | None = None
 
     @property
-    def outstanding(self) -> list[CaseEvent]:
+    def lost_violations(self) -> list[CaseEvent]:
         """The events with a proven violation that the attempt's result lacks. Empty if the attempt passed.
 
         The final checks can rename a violation, so a final violation that is at least as severe counts as the same.
         """
         if self._has_passed:
             return []
-        failures = self.result.by_kind() if self.result else []
-        ranks = [failure.result.verdict.rank for failure in failures if failure.kind not in failure.ignored]
+        failures = self.result.by_signature() if self.result else []
+        ranks = [failure.result.verdict.rank for failure in failures if failure.signature not in failure.ignored]
         return [
             event
             for event in self.events

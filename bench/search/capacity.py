@@ -52,8 +52,8 @@ class ClusterCount:
         self._most = most
         self._measure = measure or partial(busy_share, host.CpuMeter())
         self._clock = clock
-        self._usual = max(1, most // MAX_PER_CORE)
-        self._count = self._usual
+        self._one_per_core = max(1, most // MAX_PER_CORE)
+        self._count = self._one_per_core
         self._measured_s = clock()
         self._busy = IDLE
         self._last_minute = BUSY  # The first clusters are idle while they start, and busy afterwards.
@@ -61,7 +61,7 @@ class ClusterCount:
 
     def __call__(self, running: int) -> int:
         # The cases that have ended may have been idle ones, and their successors need not be.
-        self._count = min(self._count, max(running, self._usual))
+        self._count = min(self._count, max(running, self._one_per_core))
         if self._clock() >= self._measured_s + WINDOW_S:
             self._follow_load(running)
         return self._count
@@ -72,8 +72,8 @@ class ClusterCount:
         self._measured_s = self._clock()
         # A cluster is idle while its round waits for a timeout, so a short lull leaves no room for another.
         self._last_minute += (self._busy - self._last_minute) * WINDOW_S / 60
-        has_room = self._count < self._usual or self._last_minute < IDLE
-        if self._busy > (BUSY if running > self._usual else OVERLOADED):
+        has_room = self._count < self._one_per_core or self._last_minute < IDLE
+        if self._busy > (BUSY if running > self._one_per_core else OVERLOADED):
             self._count = max(1, running - 1)  # A dropped cluster runs on until its case ends, and counts until then.
         elif self._busy < IDLE and has_room:
             self._count = min(self._count + 1, self._most)

@@ -22,7 +22,7 @@ class CaseResult:
     result: CheckResult
     """The check result that explains the verdict."""
     other_violations: tuple[CheckResult, ...] = ()
-    """The first violation of each further kind."""
+    """The first violation of each further signature."""
     is_shrunk: bool = False
     run: Run | None = None
     """None for a failure that an earlier command has stored, or whose case did not end."""
@@ -66,11 +66,11 @@ class CaseResult:
         return self.result.verdict not in (Verdict.ERROR, Verdict.UNKNOWN, Verdict.SKIPPED)
 
     @property
-    def kind(self) -> str:
+    def signature(self) -> str:
         """The violation's failure signature, by which a search groups failures."""
         return str(signature(self.result))
 
-    def beside(self, ignored: Collection[str]) -> CaseResult:
+    def with_ignored(self, ignored: Collection[str]) -> CaseResult:
         """Return a copy that lists the run's distinct violations, given the `ignored` failure signatures.
 
         Normally only the first INVALID result is listed. If it is ignored, it stays, and the next one is listed too.
@@ -80,7 +80,7 @@ class CaseResult:
         first, *others = distinct_violations(self.run.results, ignored)
         return replace(self, result=first, other_violations=tuple(others), ignored=tuple(ignored))
 
-    def by_kind(self) -> list[CaseResult]:
+    def by_signature(self) -> list[CaseResult]:
         """Split this result into one copy per failure signature. Return an empty list if there is no violation."""
         return [self._only(violation) for violation in (self.violation, *self.other_violations) if violation]
 
@@ -91,17 +91,17 @@ class CaseResult:
             case = case.with_violation(stored_violation(violation, self.run.coverage, self.ignored))
         return replace(self, case=case, result=violation, other_violations=())
 
-    def find_repeat_of(self, wanted: StoredViolation | None) -> CaseResult | None:
+    def find_recurrence(self, wanted: StoredViolation | None) -> CaseResult | None:
         """Return a copy with only the wanted violation, or None if the run did not reproduce it.
 
         If `wanted` is None, any violation counts.
         """
         if wanted is None:
-            return next(iter(self.by_kind()), None)
+            return next(iter(self.by_signature()), None)
         result = find_in(self.run, wanted) if self.run else None
         if result is None:
             return None
-        (repeat,) = replace(self, result=result, other_violations=(), ignored=wanted.ignored).by_kind()
+        (repeat,) = replace(self, result=result, other_violations=(), ignored=wanted.ignored).by_signature()
         return repeat
 
     @property

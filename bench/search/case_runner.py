@@ -29,7 +29,7 @@ from faults.processes.lifeline import die_with_parent
 from faults.processes.managed import launch
 from faults.processes.signals import interrupting
 
-ATTEMPTS_AS_FOUND = 2
+UNCHANGED_ATTEMPTS = 2
 """After this many attempts to reproduce a failure, the further ones repeat the case's rounds."""
 MAX_REPEAT = 100
 
@@ -87,7 +87,7 @@ class CaseRunner:
         if run.verdict in (Verdict.VALID, Verdict.SKIPPED) and not self.keep_all:
             store.remove(run.folder)
         result = CaseResult.of(run.executed_case(case) if self.search else case, run)
-        for failure in result.by_kind()[:1]:
+        for failure in result.by_signature()[:1]:
             store.write_atomically(run.folder / store.CASE, (case if case.violation else failure.case).to_json())
         return result
 
@@ -116,11 +116,11 @@ class CaseRunner:
         if isinstance(case.body, Rounds):
             times = max(2 * case.body.repeat, ROUNDS_PER_ATTEMPT // len(case.body.rounds))
             repeated = case.repeated(min(times, MAX_REPEAT))
-            cases[ATTEMPTS_AS_FOUND:] = [repeated] * (REPRODUCTION_ATTEMPTS - ATTEMPTS_AS_FOUND)
+            cases[UNCHANGED_ATTEMPTS:] = [repeated] * (REPRODUCTION_ATTEMPTS - UNCHANGED_ATTEMPTS)
         with closing(self.run_all(cases, is_time_up=is_time_up)) as results:
             for result in results:
                 yield result
-                if result.find_repeat_of(case.violation):
+                if result.find_recurrence(case.violation):
                     return
 
     def shrink(

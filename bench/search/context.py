@@ -54,7 +54,7 @@ class CaseEvent(NamedTuple):
     """The text that explains the violation which the case has just reported."""
 
     @property
-    def result(self) -> str:
+    def signature(self) -> str:
         """The failure signature of the `violation`, or ""."""
         return str(self.violation.signature) if self.violation else ""
 
@@ -116,7 +116,7 @@ class SearchContext:
         return True
 
     def has_found(self, name: str) -> bool:
-        return name in self.found or any(event.result == name for event in self.events[self.position :])
+        return name in self.found or any(event.signature == name for event in self.events[self.position :])
 
     def has_other_case(self, seed: int) -> bool:
         """Return whether any case other than `seed`'s has started an activity here since this context was made."""

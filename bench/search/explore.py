@@ -36,7 +36,7 @@ from faults.processes.signals import postponed
 
 SAVE_EVERY_S = 5.0
 """The interval between checkpoints of the search's result."""
-FINDING_S = 5.0
+PENALTY_S = 5.0
 """The scheduling penalty for the rounds of a family that found a bug, multiplied by each round's weight.
 
 On two cores, it delays the family by about four minutes. The family still runs again, as one bug can hide another.
@@ -110,10 +110,12 @@ class Search:
     def found(self) -> set[str]:
         """The failure signatures so far. An INVALID keeps its first signature, even if the final reads change it."""
         announced = {event.seed for event in self.proven.values() if event.verdict == Verdict.INVALID}
-        failures = self.result.failures
-        invalid = (kind for kind in self.result.kinds if failures[kind].result.verdict is Verdict.INVALID)
-        renamed = {kind for kind in invalid if failures[kind].case.seed in announced}
-        return {*self.proven, *(set(self.result.kinds) - renamed)}
+        found = set(self.proven)
+        for signature in self.result.signatures:
+            failure = self.result.failures[signature]
+            if failure.result.verdict is not Verdict.INVALID or failure.case.seed not in announced:
+                found.add(signature)
+        return found
 
     @property
     def has_only_earlier_cases(self) -> bool:
@@ -144,18 +146,18 @@ class Search:
         """Run the seeds. At least every `POLL_S`, yield the results of the cases that have just ended, if any.
 
         After `limit_s` no case begins, and those in flight get one deadline to finish their round and their recovery
-        phase. The result is saved every `SAVE_EVERY_S`, at each new kind of violation, and when the generator ends.
+        phase. The result is saved every `SAVE_EVERY_S`, at each new failure signature, and when the generator ends.
         However it ends, `result` then includes the violations of the cases that did not finish.
         """
         saved_s = time.monotonic()
-        saved_kinds = 0
+        saved_signatures = 0
         try:
             for results in self._dispatch(workers, limit_s):
-                kinds = len(self.result.failures) + len(self.proven)
-                if kinds > saved_kinds or time.monotonic() > saved_s + SAVE_EVERY_S:
+                signatures = len(self.result.failures) + len(self.proven)
+                if signatures > saved_signatures or time.monotonic() > saved_s + SAVE_EVERY_S:
                     self.result.with_attempts(self._attempts.values()).save(self.runner.runs)
                     saved_s = time.monotonic()
-                    saved_kinds = kinds
+                    saved_signatures = signatures
                 yield results
                 if self.has_stopped:
                     return
@@ -182,9 +184,9 @@ class Search:
                 self._attempts[event.seed, event.attempt].events.append(event)
             if event.explanation:
                 self.explanations.append(event.explanation)
-            if event.result:
-                self.proven.setdefault(event.result, event)
-                self.totals.note_found(event.result)
+            if event.signature:
+                self.proven.setdefault(event.signature, event)
+                self.totals.note_found(event.signature)
 
     def _penalties(self, result: CaseResult) -> list[CaseEvent]:
         """Return events that add run time to the round families that found a bug, so that other rounds run first.
@@ -192,9 +194,9 @@ class Search:
         The penalty is divided by the round's number of crash points, because the next run tries another point.
         """
         rounds = result.run.coverage.rounds if result.run else ()
-        likely = (likely_round(failure.result, rounds) for failure in result.by_kind())
+        likely = (likely_round(failure.result, rounds) for failure in result.by_signature())
         points = {ended.round.name: len(ended.points) or 1 for ended in likely if ended}
-        charges_s = {spec.family: FINDING_S / points[spec.name] for spec in self.space.rounds if spec.name in points}
+        charges_s = {spec.family: PENALTY_S / points[spec.name] for spec in self.space.rounds if spec.name in points}
         return [
             CaseEvent(result.case.seed, spec.name, seconds=charges_s[spec.family] * spec.weight)
             for spec in self.space.rounds
@@ -222,7 +224,7 @@ class Search:
                 if future.cancelled():
                     waiting = union(waiting, ranges_of([seed]))
                 else:
-                    results.append(receive(future.result()).beside(self.result.ignored))
+                    results.append(receive(future.result()).with_ignored(self.result.ignored))
                     self._add_result(results[-1], workers)
             self._read_events(workers, running.values())
             yield results
@@ -232,7 +234,7 @@ class Search:
             if left_s < 0 and not capacity:  # No worker is left to finish the cases in flight.
                 return
             has_result = self.totals.returned or self.proven
-            if left_s < -grace_s and has_result and not self.activities.await_verdict():
+            if left_s < -grace_s and has_result and not self.activities.is_verdict_pending():
                 return
 
     def _submit(self, seed: int, workers: WorkerPool, ends_at: float) -> Future[CaseResult]:
@@ -259,31 +261,31 @@ class Search:
         runner = replace(self.runner, search=context)
         return RemoteRunner(runner, self._bundle, self.space.without, workers.dask_topic, own_rounds)
 
-    def stored_failure(self, kind: str) -> CaseResult | None:
-        """Return this command's failed result with the smallest case for the failure signature `kind`, or None."""
-        matching = [failure for failure in self.totals.failed if failure.kind == kind]
+    def stored_failure(self, signature: str) -> CaseResult | None:
+        """Return this command's failed result with the smallest case for this failure signature, or None."""
+        matching = [failure for failure in self.totals.failed if failure.signature == signature]
         return min(matching, key=lambda failure: size(failure.case), default=None)
 
-    def smallest_case(self, kind: str) -> Case:
-        """Load the saved smallest case for the failure signature `kind`. Raises as `case_file.load` does."""
+    def smallest_case(self, signature: str) -> Case:
+        """Load the saved smallest case for this failure signature. Raises as `case_file.load` does."""
         # A stored result may come from anybody, so its case is loaded like any other file, for the user's system.
-        return case_file.load(self.result.case_file(self.runner.runs, kind), self.space.system)
+        return case_file.load(self.result.case_file(self.runner.runs, signature), self.space.system)
 
-    def replay(self, kind: str, is_time_up: Callable[[], bool] | None = None) -> Iterator[CaseResult]:
-        """Rerun the smallest case for the failure signature `kind` until it reproduces, and yield each result.
+    def replay(self, signature: str, is_time_up: Callable[[], bool] | None = None) -> Iterator[CaseResult]:
+        """Rerun the smallest case for this failure signature until it reproduces, and yield each result.
 
         Gives up after `REPRODUCTION_ATTEMPTS`. Failed attempts are added to `totals.failed`.
         """
-        case = self.smallest_case(kind)
+        case = self.smallest_case(signature)
         for tried in self.runner.reproduce(case, is_time_up):
-            result = tried.find_repeat_of(case.violation) or tried
-            self.totals.failed += result.by_kind()
+            result = tried.find_recurrence(case.violation) or tried
+            self.totals.failed += result.by_signature()
             yield result
 
-    def keep_smallest(self, kind: str, smallest: CaseResult, replay_command: str) -> None:
-        """Save `smallest` as the case for the failure signature `kind`, even if shrinking changed its signature."""
-        self.result.failures[kind] = smallest
-        self.replay_commands[kind] = replay_command
+    def keep_smallest(self, signature: str, smallest: CaseResult, replay_command: str) -> None:
+        """Save `smallest` as the case for this failure signature, even if shrinking changed its signature."""
+        self.result.failures[signature] = smallest
+        self.replay_commands[signature] = replay_command
         self.result.save(self.runner.runs)
 
 

@@ -17,7 +17,7 @@ from bench.core.case import PlannedRound, Rounds
 from bench.search.context import Executions
 from bench.search.selection import FAULT_NAMES, RoundSpec, modifiers_of
 
-USUAL_S = 3.0
+RUN_COST_S = 3.0
 """A fixed cost added to each run, about a round's mean duration. Without it, short rounds would dominate."""
 NEW_FAULT_WEIGHT = 6
 NEW_FAMILY_WEIGHT = 4
@@ -89,7 +89,7 @@ class Order:
             elif spec.family not in families:
                 weight = max(weight, NEW_FAMILY_WEIGHT)
             number, seconds = so_far.get(spec.name, (0, 0.0))
-            spent_s = seconds + USUAL_S * (1 + number)
+            spent_s = seconds + RUN_COST_S * (1 + number)
             return spent_s / weight * (1 + JITTER * rng.random())
 
         return min(candidates, key=cost, default=None)

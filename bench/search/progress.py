@@ -21,7 +21,7 @@ class RoundProgress:
         self.position = 0
         """The number of events that have been read."""
         self._begun = Counter[str]()
-        self._present: dict[int, tuple[CaseEvent, float]] = {}
+        self._current: dict[int, tuple[CaseEvent, float]] = {}
         """The current activity of each running case by seed, with the monotonic time at which it was read."""
 
     def read(self, queue: list[CaseEvent], running: Collection[int]) -> list[CaseEvent]:
@@ -32,22 +32,22 @@ class RoundProgress:
         for event in events:
             if event.seconds is None:
                 self._begun[event.activity] += 1
-                self._present[event.seed] = (event, time.monotonic())
-        self._present = {seed: self._present[seed] for seed in running if seed in self._present}
+                self._current[event.seed] = (event, time.monotonic())
+        self._current = {seed: self._current[seed] for seed in running if seed in self._current}
         return events
 
     def count_begun(self, rounds: Collection[str]) -> int:
         """Return how many times the named rounds have started in total, not counting runs before --resume."""
         return sum(self._begun[name] for name in rounds)
 
-    def await_verdict(self) -> bool:
+    def is_verdict_pending(self) -> bool:
         """Return whether stopping now could hide a failure: a case is in recovery or suspects a new violation."""
-        events = (event for event, _ in self._present.values() if not event.is_known)
+        events = (event for event, _ in self._current.values() if not event.is_known)
         return any(event.activity == RECOVERY or event.verdict for event in events)
 
     def describe(self) -> Iterator[str]:
         """Yield the current activity of each running case, such as "the recovery phase after OUTAGE (for 58 s)"."""
-        for event, since_s in self._present.values():
+        for event, since_s in self._current.values():
             running = event.pair or event.activity
             if event.verdict:
                 running += f" after {event.verdict}"
@@ -63,20 +63,20 @@ class Totals:
         self.returned: Ranges = ()
         self.executed: list[CaseResult] = []
         self.failed: list[CaseResult] = []
-        """The stored runs with a violation, once for each kind."""
+        """The stored runs with a violation, once for each signature."""
         self.found_s: dict[str, float] = {}
-        """The seconds until each kind of violation was first reported."""
+        """The seconds until each failure signature was first reported."""
         self._began_s = time.monotonic()
 
     def add(self, result: CaseResult) -> None:
         self.returned = union(self.returned, ranges_of([result.case.seed]))
         self.executed.append(result)
-        for failure in result.by_kind():
+        for failure in result.by_signature():
             self.failed.append(failure)
-            self.note_found(failure.kind)
+            self.note_found(failure.signature)
 
-    def note_found(self, kind: str) -> None:
-        self.found_s.setdefault(kind, time.monotonic() - self._began_s)
+    def note_found(self, signature: str) -> None:
+        self.found_s.setdefault(signature, time.monotonic() - self._began_s)
 
     @property
     def interrupted(self) -> Ranges:

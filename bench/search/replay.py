@@ -219,7 +219,7 @@ def decide(
         with showing(out, "replaying"):
             result = runner.run(tried)
         print_case_result(console(stderr=True), result)
-        keep_report(result)
+        write_report_if_kept(result)
         assert result.run is not None
         return result.run
 
@@ -250,7 +250,7 @@ def follow(out: Console, results: Iterable[CaseResult]) -> Iterator[CaseResult]:
     with showing(out, "replaying"):
         for result in results:
             print_case_result(out, result)
-            keep_report(result)
+            write_report_if_kept(result)
             yield result
 
 
@@ -260,13 +260,13 @@ def print_case_result(out: Console, result: CaseResult) -> None:
     assert run is not None
     executed = run.executed_case(result.case).body.size
     if result.violation:
-        executed += f": {result.kind}"
+        executed += f": {result.signature}"
     elif run.verdict is not Verdict.VALID:
         executed += f": {result.result.reason}"
     print_lines(out, f"{run.verdict:8}{run.seconds:5.1f} s  {run.folder.name}  {executed}")
 
 
-def keep_report(result: CaseResult) -> None:
+def write_report_if_kept(result: CaseResult) -> None:
     """Write the HTML report of the result's run, unless the run's folder was deleted."""
     if result.run and result.run.folder.exists():
         write_report(result.run.folder)

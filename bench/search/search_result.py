@@ -43,7 +43,7 @@ MAX_NAME_LENGTH = 200
 
 
 class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
-    """The seeds of a search and their results. A `kind` of violation is a failure signature (`CaseResult.kind`)."""
+    """The seeds of a search and their results. Failures are grouped by `CaseResult.signature`."""
 
     code: str
     """The digest of the bench's sources."""
@@ -63,9 +63,9 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     error: str = ""
     """The seed and the reason of the first ERROR. No later pass removes it, because a failure need not recur."""
     failures: dict[str, CaseResult] = {}
-    """The smallest case of each kind of violation."""
+    """The smallest case of each failure signature."""
     failing_seeds: dict[str, Ranges] = {}
-    """The seeds with each kind of violation."""
+    """The seeds with each failure signature."""
     ignored: tuple[str, ...] = ()
     """The signatures passed to --ignore. They appear in `failures`, but do not affect the verdict."""
     faults_hit: frozenset[str] = frozenset()
@@ -92,8 +92,8 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     @property
     def verdict(self) -> Verdict:
         """The worst violation, or else ERROR. Without either, VALID if enough was tested, else UNKNOWN."""
-        if self.kinds:
-            return worst(self.failures[kind].result.verdict for kind in self.kinds)
+        if self.signatures:
+            return worst(self.failures[signature].result.verdict for signature in self.signatures)
         if self.error or self.violated:
             return Verdict.ERROR
         return Verdict.VALID if self.done and not self.reason else Verdict.UNKNOWN
@@ -105,7 +105,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
             seed, _ = self.violated[0]
             problem = f"the case of seed {seed} had a violation that no final check has confirmed"
             return f"{problem}; search again with --seeds {seed}-{seed} --keep-all"
-        if self.kinds:
+        if self.signatures:
             return ""
         if self.error:
             return self.error
@@ -115,12 +115,12 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         needs = {need for spec in rounds for need in spec.needs}
         missing = [fault.replace("_", " ") for fault in BASIC_FAULTS if fault in needs - self.faults_hit]
         if missing:
-            return f"too little was tested: no {listed(missing, 'or')} has hit a node yet; {self.how_to_go_on}"
+            return f"too little was tested: no {listed(missing, 'or')} has hit a node yet; {self.continuation_advice}"
         enough = min(MIN_ROUNDS, (len(rounds) + 1) // 2)
         met = sum(spec.name in self.preconditions_met for spec in rounds)
         if met < enough:
             problem = f"only {counted(met, 'different round')} met the precondition, and {enough} are needed"
-            return f"too little was tested: {problem}; {self.how_to_go_on}"
+            return f"too little was tested: {problem}; {self.continuation_advice}"
         return ""
 
     @property
@@ -129,7 +129,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         return 4 * count(self.unknown) > count(self.done) + count(self.unknown)
 
     @property
-    def how_to_go_on(self) -> str:
+    def continuation_advice(self) -> str:
         """The advice for a longer search, with options to add to its command."""
         limit = f"--for {self._minutes_for_the_rest()}m"
         if difference(self.seeds, self.done):
@@ -159,15 +159,15 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         return difference(self.seeds, union(self.done, self.unknown))
 
     @property
-    def kinds(self) -> list[str]:
-        """The kinds of violations that are not ignored, the worst first."""
-        kinds = self.failures.keys() - self.ignored
-        return sorted(kinds, key=lambda kind: (self.failures[kind].result.verdict.rank, kind))
+    def signatures(self) -> list[str]:
+        """The failure signatures that are not ignored, the worst first."""
+        signatures = self.failures.keys() - self.ignored
+        return sorted(signatures, key=lambda signature: (self.failures[signature].result.verdict.rank, signature))
 
     def describe_ignored(self) -> list[str]:
         """Return a line for each ignored failure signature, with the number of cases that had it, even if 0."""
-        counts = {kind: count(self.failing_seeds.get(kind, ())) for kind in self.ignored}
-        return [f"ignored, in {counted(cases, 'case')}: {kind}" for kind, cases in counts.items()]
+        counts = {signature: count(self.failing_seeds.get(signature, ())) for signature in self.ignored}
+        return [f"ignored, in {counted(cases, 'case')}: {signature}" for signature, cases in counts.items()]
 
     # Updates
 
@@ -179,8 +179,8 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         if not result.is_decided:
             self._add_seeds(done=(), unknown=seed)
             return
-        for failure in result.by_kind():
-            self._add_failure(failure.kind, failure, seed)
+        for failure in result.by_signature():
+            self._add_failure(failure.signature, failure, seed)
         if result.run:
             coverage = result.run.coverage
             self.faults_hit |= set(coverage.hit)
@@ -199,28 +199,28 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         for attempt in attempts:
             if attempt.is_inconclusive:
                 total.violated = union(total.violated, ranges_of([attempt.events[0].seed]))
-            for event in attempt.outstanding:
+            for event in attempt.lost_violations:
                 failure = CaseResult.of_event(self.space.case_of(event.seed), event, self.ignored)
-                kind = failure.kind
-                total.failing_seeds[kind] = union(total.failing_seeds.get(kind, ()), ranges_of([event.seed]))
-                total.failures.setdefault(kind, failure)  # A finished case has more evidence.
+                signature = failure.signature
+                total.failing_seeds[signature] = union(total.failing_seeds.get(signature, ()), ranges_of([event.seed]))
+                total.failures.setdefault(signature, failure)  # A finished case has more evidence.
         return total
 
     def resumed_from(self, earlier: SearchResult) -> SearchResult:
         """Return the `earlier` result of the same search, updated with the current system path and ignore list."""
         system = str(self.space.system)  # The earlier command may have had the system config elsewhere.
-        failures = {kind: replace(failure, case=failure.case.on(system)) for kind, failure in earlier.failures.items()}
+        failures = {name: replace(failure, case=failure.case.on(system)) for name, failure in earlier.failures.items()}
         return msgspec.structs.replace(earlier, space=self.space, failures=failures, ignored=self.ignored)
 
     def _add_seeds(self, done: Ranges, unknown: Ranges) -> None:
         self.done = union(self.done, done)
         self.unknown = difference(union(self.unknown, unknown), self.done)
 
-    def _add_failure(self, kind: str, failure: CaseResult, seeds: Ranges) -> None:
-        candidates = (self.failures.get(kind, failure), failure)
+    def _add_failure(self, signature: str, failure: CaseResult, seeds: Ranges) -> None:
+        candidates = (self.failures.get(signature, failure), failure)
         smallest = min(candidates, key=lambda result: (size(result.case), not result.is_shrunk, result.case.seed))
-        self.failing_seeds[kind] = union(self.failing_seeds.get(kind, ()), seeds)
-        self.failures[kind] = smallest
+        self.failing_seeds[signature] = union(self.failing_seeds.get(signature, ()), seeds)
+        self.failures[signature] = smallest
 
     # Storage
 
@@ -233,8 +233,8 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     def file(self, runs: Path) -> Path:
         return runs.absolute() / "searches" / self.id / FILE
 
-    def case_file(self, runs: Path, kind: str) -> Path:
-        name = kind.replace(" (", "-").removesuffix(")")[:MAX_NAME_LENGTH]
+    def case_file(self, runs: Path, signature: str) -> Path:
+        name = signature.replace(" (", "-").removesuffix(")")[:MAX_NAME_LENGTH]
         return self.file(runs).with_name(f"{store.UNSAFE_IN_NAME.sub('_', name)}.case.json")
 
     def save(self, runs: Path) -> None:
@@ -242,11 +242,11 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         file = self.file(runs)
         file.parent.mkdir(parents=True, exist_ok=True)
         failures = {}
-        for kind, failure in self.failures.items():
-            store.write_atomically(self.case_file(runs, kind), failure.case.to_json())
+        for signature, failure in self.failures.items():
+            store.write_atomically(self.case_file(runs, signature), failure.case.to_json())
             # A run is left out, because a file from elsewhere must not name a folder to which the bench then writes.
-            failures[kind] = CaseResult(failure.case, failure.result, is_shrunk=failure.is_shrunk)
-        failing_seeds = {kind: self.failing_seeds[kind] for kind in failures}
+            failures[signature] = CaseResult(failure.case, failure.result, is_shrunk=failure.is_shrunk)
+        failing_seeds = {signature: self.failing_seeds[signature] for signature in failures}
         stored = msgspec.structs.replace(self, failures=failures, failing_seeds=failing_seeds)
         store.write_atomically(file, msgspec.json.encode(stored, order="deterministic") + b"\n")
 

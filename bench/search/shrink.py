@@ -28,7 +28,7 @@ from faults.kinds import Stop
 
 ROUNDS_PER_ATTEMPT = 6
 """A smaller case must fail within about this many rounds."""
-RARE = 4
+RARE_FAILURE_FACTOR = 4
 """The repetition factor for the most suspect round, if no subset of the rounds fails that soon."""
 LOAD_ALONE = (PlannedRound("contention"),)
 SMALL_LOAD = LoadSize(writers=3, value_bytes=0)
@@ -78,7 +78,7 @@ def shrink_case(
         had_several_rounds = has_several_rounds(progress.case)
         with closing(run_cases(untried())) as results:
             for result in results:
-                repeat = result.find_repeat_of(wanted)
+                repeat = result.find_recurrence(wanted)
                 if repeat and _is_sound(repeat, failed) and size(repeat.case) < size(progress.case):
                     progress = ShrinkProgress(repeat, progress.attempts, larger=(*progress.larger, progress.smallest))
                     waiting[:] = _candidates(repeat)
@@ -149,7 +149,7 @@ def size(case: Case) -> tuple[float, ...]:
     body = case.body
     if isinstance(body, Steps):
         waits_s = sum(step.seconds for step in body.steps if isinstance(step, steps.Wait))
-        return (0, len(body.steps), case.settings != _usual(case.settings), waits_s)
+        return (0, len(body.steps), case.settings != _default_settings(case.settings), waits_s)
     assert isinstance(body, Rounds)
     has_faults = body.rounds != LOAD_ALONE
     modifiers = sum(bool(planned.modifier) for planned in body.rounds)
@@ -162,7 +162,7 @@ def _candidates(failed: CaseResult) -> Iterator[Case]:
     case = failed.case.with_violation(None)
     body = case.body
     if isinstance(body, Steps):
-        yield replace(case, settings=_usual(case.settings))
+        yield replace(case, settings=_default_settings(case.settings))
         cause = failed.wanted.signature.faults[:1]
         reduced = sorted(_fewer_steps(body.steps, failed.result.verdict), key=lambda fewer: not _injects(fewer, cause))
         yield from (case.with_body(steps=fewer) for fewer in reduced if fewer)
@@ -178,7 +178,7 @@ def _candidates(failed: CaseResult) -> Iterator[Case]:
     yield from _lighter_round(failed, repeated)
 
 
-def _usual(settings: Settings) -> Settings:
+def _default_settings(settings: Settings) -> Settings:
     """Return default settings, keeping only the timeout scale and disk model, so that a generated test is short."""
     return Settings(timeout_scale=settings.timeout_scale, disk=settings.disk)
 
@@ -201,7 +201,7 @@ def _fewer_rounds(failed: CaseResult, case: Case) -> Iterator[Case]:
                 yield case.with_body(rounds=subset, repeat=factor * max(1, ROUNDS_PER_ATTEMPT // len(subset)))
 
     yield from cases_of(*alone[:3], three_up_to_it)
-    yield from cases_of(alone[0], factor=RARE)
+    yield from cases_of(alone[0], factor=RARE_FAILURE_FACTOR)
     yield from cases_of(*alone[3:], six_up_to_the_next)
 
 

@@ -47,10 +47,10 @@ def failure_to_shrink(out: Console, runner: CaseRunner, case: Case, source: str)
     kept = case.violation
     stored = case_file.live_run_of(source, runs_path())
     earlier = CaseResult.of(case, Run.of_stored(stored)) if stored and stored.case() == case else None
-    if earlier and (failed := earlier.find_repeat_of(kept)):
+    if earlier and (failed := earlier.find_recurrence(kept)):
         return failed
     *_, last = follow(out, runner.reproduce(case))
-    if failed := last.find_repeat_of(kept):
+    if failed := last.find_recurrence(kept):
         return failed
     problem = f"{kept.signature} did not recur" if kept else f"the case is {last.result.verdict}"
     raise UserError(f"nothing to shrink: {problem}; see: {PROGRAM} replay")
@@ -60,30 +60,30 @@ def shrink_failures(out: Console, search: Search, limit_s: float) -> None:
     """Shrink one case per failure signature, smallest first, for `limit_s` or `SHRINK_S` in all, whichever is less."""
     deadline_s = time.monotonic() + min(limit_s, SHRINK_S)
     failures = search.result.failures
-    for kind in sorted(search.result.kinds, key=lambda kind: size(failures[kind].case)):
-        if not failures[kind].is_shrunk:
-            _shrink_kind(out, search, kind, deadline_s)
+    for signature in sorted(search.result.signatures, key=lambda signature: size(failures[signature].case)):
+        if not failures[signature].is_shrunk:
+            _shrink_failure(out, search, signature, deadline_s)
 
 
-def _shrink_kind(out: Console, search: Search, kind: str, deadline_s: float) -> None:
-    """Shrink and save a case for the signature `kind` by the monotonic `deadline_s`. Replay it if no run is stored."""
+def _shrink_failure(out: Console, search: Search, signature: str, deadline_s: float) -> None:
+    """Shrink and save a case with this signature by the monotonic `deadline_s`. Replay it if no run is stored."""
     shrinks = deadline_s - time.monotonic() > QUICK_S
-    if search.stored_failure(kind) is None:
+    if search.stored_failure(signature) is None:
         if not shrinks:  # Replays take too long for an explanation alone.
             return
-        if search.has_stopped and kind in search.proven:  # Another case's INVALID has interrupted this one.
+        if search.has_stopped and signature in search.proven:  # Another case's INVALID has interrupted this one.
             return
         with suppress(TimeUpError):
-            list(follow(out, search.replay(kind, lambda: time.monotonic() > deadline_s)))
-    failure = search.stored_failure(kind)
+            list(follow(out, search.replay(signature, lambda: time.monotonic() > deadline_s)))
+    failure = search.stored_failure(signature)
     if failure is None:
-        print_lines(out, f"not shrinking {kind}: no replay reproduced this failure signature")
+        print_lines(out, f"not shrinking {signature}: no replay reproduced this failure signature")
         return
-    if shrinks and len(search.result.kinds) > 1:
-        print_lines(out, f"shrinking {kind}")
+    if shrinks and len(search.result.signatures) > 1:
+        print_lines(out, f"shrinking {signature}")
     with preserving_interrupt():  # Ctrl-C saves the smallest case so far, and then ends the command.
         smallest, replay = Shrinker(out, search.runner, failure).shrink(deadline_s - time.monotonic() if shrinks else 0)
-        search.keep_smallest(kind, replace(smallest, is_shrunk=shrinks), replay)
+        search.keep_smallest(signature, replace(smallest, is_shrunk=shrinks), replay)
 
 
 class Shrinker:
@@ -178,7 +178,7 @@ class Shrinker:
         wanted = failed.wanted
         case = failed.case.with_violation(wanted)
         runs = []
-        shown = 0
+        reproduced = 0
         cases = [case] * RATE_ATTEMPTS
         # In order, because a replay that fails ends sooner, so the first results would overstate the rate.
         results = self._runner.run_all(cases, in_order=True, is_time_up=lambda: time.monotonic() > deadline_s)
@@ -189,16 +189,16 @@ class Shrinker:
                 runs.append(result.run)
                 if check_result := find_in(result.run, wanted):
                     failed = replace(result, result=check_result, other_violations=())
-                    shown += 1
-                progress.done = f"replaying the smallest case: {shown} of {len(runs)} failed"
+                    reproduced += 1
+                progress.done = f"replaying the smallest case: {reproduced} of {len(runs)} failed"
                 progress.share = len(runs) / RATE_ATTEMPTS
                 yield replace(failed, case=with_rate(case, runs))
-                is_hopeless = may_give_up and len(runs) - shown > (1 - RELIABLE) * RATE_ATTEMPTS
-                if is_hopeless or shown == len(runs) == CERTAIN_ATTEMPTS:
+                is_hopeless = may_give_up and len(runs) - reproduced > (1 - RELIABLE) * RATE_ATTEMPTS
+                if is_hopeless or reproduced == len(runs) == CERTAIN_ATTEMPTS:
                     return
 
 
-def offer_test(failed: CaseResult) -> str:
+def as_test_hint(failed: CaseResult) -> str:
     """Return the `show --as-test` hint for a failure. Save its case first, unless it is the run's main failure."""
     assert failed.run is not None
     stored = failed.run.stored

@@ -119,7 +119,7 @@ def _bugs_by_round() -> dict[str, list[str]]:
     return bugs
 
 
-def where_it_reproduced(failure: CaseResult) -> str:
+def detection_phase(failure: CaseResult) -> str:
     """Return the round in which the violation was detected, "the recovery phase", or "" if that is unknown."""
     if failure.run is None:
         return ""
@@ -180,7 +180,8 @@ def _only_round(failure: CaseResult) -> str:
 
 
 def _not_covered(search: Search, name: str, kind: str, weight: int = 1) -> Skipped:
-    change = "continue past violations with --resume --keep-going" if search.has_stopped else search.result.how_to_go_on
+    keep_going = "continue past violations with --resume --keep-going"
+    change = keep_going if search.has_stopped else search.result.continuation_advice
     return Skipped(name, f"not covered by any case with a verdict; {change}", change, kind, weight)
 
 

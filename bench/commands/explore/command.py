@@ -36,10 +36,10 @@ from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace
 from bench.search.explore import Search
-from bench.search.replay import keep_report, print_case_result
+from bench.search.replay import print_case_result, write_report_if_kept
 from bench.search.seeds import count, ranges_of, select_seeds
 from bench.search.selection import faults_left_out
-from bench.search.shrinker import offer_test, shrink_failures
+from bench.search.shrinker import as_test_hint, shrink_failures
 from bench.systems.spec import DEFAULT_SYSTEM
 from faults.errors import UserError
 from faults.phrases import counted
@@ -116,7 +116,7 @@ def explore_command(
         with writing_junit(junit, lambda: _junit_cases(search)):
             _run(search, dask, limit_ms, shrinks=not no_shrink, verbose=verbose, wants_json=wants_json)
     except UserError as error:
-        if not search.result.kinds:
+        if not search.result.signatures:
             raise
         print_error(str(error))  # Keep the violation's exit status, because CI may retry after an error.
     sys.exit(search.result.verdict.exit_status)
@@ -174,7 +174,7 @@ def _run(
         if ended_s is None and search.result.done:
             with suppress(OSError):  # After SIGHUP there may be no terminal to write to.
                 _print_progress("to continue this search, run the same command with --resume")
-    if search.to_run and not (search.result.done or search.unknown or search.result.kinds):
+    if search.to_run and not (search.result.done or search.unknown or search.result.signatures):
         raise UserError("no case finished within --for; allow more time")
 
 
@@ -190,7 +190,7 @@ def _file_and_names(rounds: str) -> tuple[str | None, list[str]]:
 def _explore(out: Console, search: Search, dask: str | None, limit_s: float, *, verbose: bool) -> None:
     """Run the search, show its progress, and announce each new kind of violation."""
     print_lines(out, "each case starts a cluster and runs rounds on it: short fault scenarios, which `list` describes")
-    announced = set(search.result.kinds)
+    announced = set(search.result.signatures)
     reported = set(announced)
     with (
         search.workers(dask, _print_progress) as workers,
@@ -199,17 +199,17 @@ def _explore(out: Console, search: Search, dask: str | None, limit_s: float, *, 
     ):
         for results in batches:
             for result in results:
-                keep_report(result)
+                write_report_if_kept(result)
                 _print_case(out, search, result, verbose=verbose)
-            for kind in sorted(search.found - announced):
-                announced.add(kind)
-                print_lines(out, _announcement(search, kind, time.monotonic() - progress.began_s))
+            for signature in sorted(search.found - announced):
+                announced.add(signature)
+                print_lines(out, _announcement(search, signature, time.monotonic() - progress.began_s))
             while search.explanations:
                 print_lines(out, search.explanations.pop(0))
-            for kind in sorted(set(search.result.kinds) - reported):
-                reported.add(kind)
+            for signature in sorted(set(search.result.signatures) - reported):
+                reported.add(signature)
                 if not search.has_stopped:  # The search may continue for a long time.
-                    print_lines(out, _where_to_look(search, kind))
+                    print_lines(out, _report_hint(search, signature))
             progress.done = _describe_progress(search)
             running = ", ".join(dict.fromkeys(search.activities.describe()))
             progress.detail = f"running {running}" if running else ""
@@ -228,23 +228,23 @@ def _print_case(out: Console, search: Search, result: CaseResult, *, verbose: bo
         print_case_result(out, result)
 
 
-def _announcement(search: Search, kind: str, after_s: float) -> str:
+def _announcement(search: Search, signature: str, after_s: float) -> str:
     """Return the progress line for a new kind of violation, found `after_s` seconds into the search."""
-    if failure := search.result.failures.get(kind):
+    if failure := search.result.failures.get(signature):
         verdict = failure.result.verdict
         seed = failure.case.seed
     else:
-        verdict = Verdict(search.proven[kind].verdict)
-        seed = search.proven[kind].seed
-    line = f"{verdict:8}found after {after_s:.0f} s by seed {seed}: {kind}"
+        verdict = Verdict(search.proven[signature].verdict)
+        seed = search.proven[signature].seed
+    line = f"{verdict:8}found after {after_s:.0f} s by seed {seed}: {signature}"
     return line if verdict is Verdict.INVALID and not search.keep_going else f"{line}; continuing"
 
 
-def _where_to_look(search: Search, kind: str) -> str:
-    run = search.result.failures[kind].run
+def _report_hint(search: Search, signature: str) -> str:
+    run = search.result.failures[signature].run
     assert run is not None
-    label = f"report of {kind}" if search.proven else "report"
-    return f"{label}: {terminal.relative_path(run.stored.report)}\n{offer_test(search.result.failures[kind])}"
+    label = f"report of {signature}" if search.proven else "report"
+    return f"{label}: {terminal.relative_path(run.stored.report)}\n{as_test_hint(search.result.failures[signature])}"
 
 
 def _print_result(out: Console, search: Search, seconds: float, *, verbose: bool, wants_json: bool) -> None:
@@ -258,7 +258,7 @@ def _print_result(out: Console, search: Search, seconds: float, *, verbose: bool
 
 
 def _as_json(search: Search) -> dict[str, object]:
-    counting = (failure for failure in search.totals.failed if failure.kind not in search.result.ignored)
+    counting = (failure for failure in search.totals.failed if failure.signature not in search.result.ignored)
     failed = sorted(counting, key=lambda failure: failure.result.verdict.rank)
     runs = list({failure.run.folder: failure.run for failure in failed if failure.run}.values())
     document: dict[str, object] = {
@@ -273,18 +273,18 @@ def _as_json(search: Search) -> dict[str, object]:
         folder = runs[0].folder
         file = folder / SMALLEST if (folder / SMALLEST).exists() else folder / CASE
         violation = {"seed": failed[0].case.seed, "file": str(file), **as_json(runs[0])}
-    elif result.kinds:  # The worst violation has no run: its case did not end, or an earlier command ran it.
-        kind = result.kinds[0]
-        file = result.case_file(search.runner.runs, kind)
-        violation = {"seed": result.failures[kind].case.seed, "file": str(file), "verdict": result.verdict}
+    elif result.signatures:  # The worst violation has no run: its case did not end, or an earlier command ran it.
+        signature = result.signatures[0]
+        file = result.case_file(search.runner.runs, signature)
+        violation = {"seed": result.failures[signature].case.seed, "file": str(file), "verdict": result.verdict}
     return {**document, "violation": violation, "search": overview_as_json(result)}
 
 
 def _junit_cases(search: Search) -> Iterator[JunitCase]:
     """Yield a JUnit test case for each kind of violation or, if there is none, one for the whole search."""
     result = search.result
-    for kind in sorted(result.kinds):
-        failure = result.failures[kind]
-        yield JunitCase(kind, failure.result.verdict, failure.run, failure.result.reason)
-    if not result.kinds:
+    for signature in sorted(result.signatures):
+        failure = result.failures[signature]
+        yield JunitCase(signature, failure.result.verdict, failure.run, failure.result.reason)
+    if not result.signatures:
         yield JunitCase("search", result.verdict, message=result.reason)

@@ -1,6 +1,6 @@
 """The result of a search as text for one screen, and its whole summary as an HTML page and as JSON.
 
-A `kind` of violation is a failure signature. After --resume, the verdict, the violations and the skipped faults and
+After --resume, the verdict, the violations and the skipped faults and
 rounds cover the whole search. All other figures count only the cases that this command ran.
 """
 
@@ -30,16 +30,16 @@ from bench.search.case_result import CaseResult
 from bench.search.explore import Search
 from bench.search.search_result import SearchResult
 from bench.search.seeds import count, format_ranges
-from bench.search.shrinker import offer_test
+from bench.search.shrinker import as_test_hint
 from bench.search.summary import (
     STAND_IN,
     best_changes,
     count_skips,
     crash_points,
+    detection_phase,
     round_rows,
     skip_reasons,
     total_coverage,
-    where_it_reproduced,
 )
 from faults.phrases import counted
 
@@ -51,13 +51,13 @@ INDENT = " " * 8
 
 
 def result_text(search: Search, seconds: float, page: Path, *, verbose: bool = False) -> str:
-    """Return the text for each kind of violation, worst first, then the totals and the path of the summary `page`."""
+    """Return the text for each failure signature, worst first, then the totals and the path of the summary `page`."""
     summary = summary_text(search, seconds, verbose=verbose)
     summary += f"\nsummary: {terminal.relative_path(page)}"
-    if not search.result.kinds:
+    if not search.result.signatures:
         return summary
-    worst, *others = search.result.kinds
-    rest = ["\n".join(_describe_violation(search, kind, math.inf if verbose else 0)) for kind in others]
+    worst, *others = search.result.signatures
+    rest = ["\n".join(_describe_violation(search, signature, math.inf if verbose else 0)) for signature in others]
     rest.append(summary)
     rows = math.inf if verbose else max(1, ROWS - height(rest) - len(rest))
     first = "\n".join(_describe_violation(search, worst, rows))
@@ -90,11 +90,11 @@ def write_summary_page(search: Search, seconds: float) -> Path:
     """Write the search's HTML summary next to its runs, and return the file's path. Raises OSError."""
     folder = search.runner.runs / search.runner.name
     violations = []
-    for kind in search.result.kinds:
-        failure = search.result.failures[kind]
-        target = _report_of(failure) or search.result.case_file(search.runner.runs, kind)
+    for signature in search.result.signatures:
+        failure = search.result.failures[signature]
+        target = _report_of(failure) or search.result.case_file(search.runner.runs, signature)
         link = urllib.parse.quote(os.path.relpath(target, folder))
-        violations.append((kind, _with_occurrences(search, kind), link, _replay_command(search, kind)))
+        violations.append((signature, _with_occurrences(search, signature), link, _replay_command(search, signature)))
     page = template("search.html").render(
         system=search.space.system,
         verdict=search.result.verdict,
@@ -138,7 +138,7 @@ def summary_as_json(search: Search, seconds: float) -> dict[str, object]:
         "time_shares": _time_shares(coverage),
         "rounds": [row._asdict() for row in round_rows(search)],
         "faults": faults,
-        "violations": [_violation_as_json(search, kind) for kind in search.result.kinds],
+        "violations": [_violation_as_json(search, signature) for signature in search.result.signatures],
         "waived": dict(coverage.waived.most_common()),
         "skipped": skip_reasons(search),
         "changes": [
@@ -148,33 +148,33 @@ def summary_as_json(search: Search, seconds: float) -> dict[str, object]:
     }
 
 
-def _violation_as_json(search: Search, kind: str) -> dict[str, object]:
-    failure = search.result.failures[kind]
+def _violation_as_json(search: Search, signature: str) -> dict[str, object]:
+    failure = search.result.failures[signature]
     finding = failure.result
     return {
         "verdict": finding.verdict,
-        "name": kind,
-        "cases": count(search.result.failing_seeds[kind]),
+        "name": signature,
+        "cases": count(search.result.failing_seeds[signature]),
         "reason": finding.reason,
         "notes": finding.notes + finding.advice,
         "report": _report_of(failure),
-        "replay": _replay_command(search, kind),
-        "round": where_it_reproduced(failure),
-        "seconds": round(search.totals.found_s.get(kind, 0), 1),
+        "replay": _replay_command(search, signature),
+        "round": detection_phase(failure),
+        "seconds": round(search.totals.found_s.get(signature, 0), 1),
     }
 
 
-def _describe_violation(search: Search, kind: str, rows: float) -> list[str]:
-    """Describe one kind of violation in about `rows` screen rows. Omits evidence if `rows` is 0 or no run exists."""
-    run = search.result.failures[kind].run
-    replay = _replay_command(search, kind)
-    commands = [offer_test(search.result.failures[kind])] if run else []
-    commands.append(f"to ignore: --ignore {shlex.quote(kind)}")
+def _describe_violation(search: Search, signature: str, rows: float) -> list[str]:
+    """Describe one failure signature in about `rows` screen rows. Omits evidence if `rows` is 0 or no run exists."""
+    run = search.result.failures[signature].run
+    replay = _replay_command(search, signature)
+    commands = [as_test_hint(search.result.failures[signature])] if run else []
+    commands.append(f"to ignore: --ignore {shlex.quote(signature)}")
     has_report = run is not None and run.stored.report.exists()  # A run without one cannot be explained either.
     if run and has_report and rows:
-        finding = _with_occurrences(search, kind, names_round=False)
+        finding = _with_occurrences(search, signature, names_round=False)
         return [*brief(view_of(run.stored), [finding], replay, rows - len(commands)), *commands]
-    finding = replace(_with_occurrences(search, kind), details=())
+    finding = replace(_with_occurrences(search, signature), details=())
     system = terminal.system_of(run.stored.manifest) if run else ""
     lines = [*terminal.result(finding, system=system), *terminal.advice([finding])]
     if run and has_report:
@@ -182,11 +182,11 @@ def _describe_violation(search: Search, kind: str, rows: float) -> list[str]:
     return [*lines, f"replay: {replay}", *commands]
 
 
-def _with_occurrences(search: Search, kind: str, *, names_round: bool = True) -> CheckResult:
-    """Return the check result for this kind of violation, noting how many cases hit it and in which round."""
-    failure = search.result.failures[kind]
-    cases = count(search.result.failing_seeds[kind])
-    where = where_it_reproduced(failure) if names_round else ""
+def _with_occurrences(search: Search, signature: str, *, names_round: bool = True) -> CheckResult:
+    """Return the check result for this failure signature, noting how many cases hit it and in which round."""
+    failure = search.result.failures[signature]
+    cases = count(search.result.failing_seeds[signature])
+    where = detection_phase(failure) if names_round else ""
     notes = list(failure.result.notes)
     if cases > 1:
         notes.append(f"{cases} cases reproduced it, this one in {where}" if where else f"{cases} cases reproduced it")
@@ -195,13 +195,13 @@ def _with_occurrences(search: Search, kind: str, *, names_round: bool = True) ->
     return replace(failure.result, notes=tuple(notes), waived=())
 
 
-def _replay_command(search: Search, kind: str) -> str:
-    if kind in search.replay_commands:
-        return search.replay_commands[kind]
-    failure = search.result.failures[kind]
+def _replay_command(search: Search, signature: str) -> str:
+    if signature in search.replay_commands:
+        return search.replay_commands[signature]
+    failure = search.result.failures[signature]
     if failure.run and failure.result == failure.run.decisive:  # A run's own case replays only that violation.
         return terminal.repeat_command(failure.run.stored)
-    return replay_command(search.result, kind, search.runner.round_file)
+    return replay_command(search.result, signature, search.runner.round_file)
 
 
 def _report_of(failure: CaseResult) -> str:
@@ -276,7 +276,9 @@ def _cases_and_rounds(search: Search, seconds: float) -> str:
     It says "passed" and "failed" rather than naming verdicts, since the search's own verdict may precede it.
     """
     failed = [executed for executed in search.totals.executed if executed.violation]
-    ignored = sum(all(found.kind in search.result.ignored for found in executed.by_kind()) for executed in failed)
+    ignored = sum(
+        all(found.signature in search.result.ignored for found in executed.by_signature()) for executed in failed
+    )
     by_result = {
         "passed": _cases_by_verdict(search)[Verdict.VALID],
         "failed": len(failed) - ignored,
@@ -324,18 +326,18 @@ def _footer(coverage: Coverage) -> Iterator[str]:
 def print_overview(out: Console, result: SearchResult, round_file: Path | None) -> None:
     """Print the search's verdict, the seeds that are missing, and each violation."""
     done = f"{count(result.done)} of {counted(count(result.seeds), 'seed')} done"
-    lines = [f"{result.verdict:7} search {result.id}: {done}, {counted(len(result.kinds), 'violation')}"]
+    lines = [f"{result.verdict:7} search {result.id}: {done}, {counted(len(result.signatures), 'violation')}"]
     if result.not_run:
         lines.append(f"  not run: {format_ranges(result.not_run)}")
     if result.unknown:
         lines.append(f"  ERROR or UNKNOWN, to run again: {format_ranges(result.unknown)}")
     if result.reason:
         lines.append(f"  {result.reason}")
-    for kind in result.kinds:
-        failure = result.failures[kind]
-        seeds = counted(count(result.failing_seeds[kind]), "seed")
-        lines.append(f"  {failure.result.verdict} {kind}: {seeds}; the smallest case has {failure.case.body.size}")
-        lines.append(f"    {replay_command(result, kind, round_file)}")
+    for signature in result.signatures:
+        failure = result.failures[signature]
+        seeds = counted(count(result.failing_seeds[signature]), "seed")
+        lines.append(f"  {failure.result.verdict} {signature}: {seeds}; the smallest case has {failure.case.body.size}")
+        lines.append(f"    {replay_command(result, signature, round_file)}")
     lines += [f"  {line}" for line in result.describe_ignored()]
     print_lines(out, "\n".join(lines))
 
@@ -343,12 +345,12 @@ def print_overview(out: Console, result: SearchResult, round_file: Path | None) 
 def overview_as_json(result: SearchResult) -> dict[str, object]:
     violations = [
         {
-            "check": result.failures[kind].result.check,
-            "name": kind,
-            "seeds": result.failing_seeds[kind],
-            "file": str(result.case_file(runs_path(), kind)),
+            "check": result.failures[signature].result.check,
+            "name": signature,
+            "seeds": result.failing_seeds[signature],
+            "file": str(result.case_file(runs_path(), signature)),
         }
-        for kind in result.kinds
+        for signature in result.signatures
     ]
     return {
         "id": result.id,
@@ -357,15 +359,15 @@ def overview_as_json(result: SearchResult) -> dict[str, object]:
         "not_run": result.not_run,
         "unknown": result.unknown,
         "violations": violations,
-        "ignored": {kind: count(result.failing_seeds.get(kind, ())) for kind in result.ignored},
+        "ignored": {signature: count(result.failing_seeds.get(signature, ())) for signature in result.ignored},
     }
 
 
-def replay_command(result: SearchResult, kind: str, round_file: Path | None) -> str:
-    """Return the command that replays the smallest case with this kind of violation.
+def replay_command(result: SearchResult, signature: str, round_file: Path | None) -> str:
+    """Return the command that replays the smallest case with this failure signature.
 
     `round_file` is the file with the user's own rounds, if any.
     """
     space = result.space
-    file = result.case_file(runs_path(), kind)
+    file = result.case_file(runs_path(), signature)
     return terminal.replay_command(file, "live", space.system, space.visibility, round_file)

@@ -170,7 +170,7 @@ def test_config_reaches_a_worker_by_content_and_the_failing_run_comes_back(
     with dask_workers("local", search.runner.jobs, lambda _: None) as workers:
         list(search.run(workers))
     (run,) = store.runs_in(tmp_path / "runs").runs
-    worst = search.result.failures[search.result.kinds[0]]
+    worst = search.result.failures[search.result.signatures[0]]
     assert "panic: at every start" in worst.result.reason
     assert run.manifest.verdict == "CRASH"
     assert run.manifest.plan.system == str(config)

@@ -31,7 +31,7 @@ LARGE_VALUE_BYTES = 10_000
 """The size of the largest values that a search writes."""
 SERVING_TIMEOUT_S = 5.0
 """The request timeout once the cluster has served a request. It allows for one election."""
-LOOK_AGAIN_S = 2.0
+LATE_VALUE_TIMEOUT_S = 2.0
 LATE_VALUE = (
     "the system config addresses the right key, and the read was stale. If the store promises linearizable reads, "
     "that is its bug: it acknowledges a write before applying it, or reads an old copy. Otherwise make `get` ask "
@@ -107,7 +107,7 @@ class KeyProbe:
         """
         problem = f"{listed(on)} did not acknowledge a write" if on else "no node acknowledged a write"
         *_, write = self._until_served(Put(self.key, value), problem, advice, nodes=on)
-        self._note_written(write.node, value)
+        self._record_write(write.node, value)
         return f"{write.node} acknowledged {self.key} = {short(value)}"
 
     def try_reads(self) -> str:
@@ -139,7 +139,7 @@ class KeyProbe:
         *_, current = self._until_served(Cas(self.key, "compared", version), problem, timeout_s=SERVING_TIMEOUT_S)
         if not current.ok:
             raise _failure("a compare-and-set with the key's current version was refused", advice, [read, current])
-        self._note_written(current.node, "compared")
+        self._record_write(current.node, "compared")
         problem = "no node reported the mismatch of an outdated version"
         *_, outdated = self._until_served(Cas(self.key, "outdated", version), problem, advice, SERVING_TIMEOUT_S)
         if outdated.ok:
@@ -152,7 +152,7 @@ class KeyProbe:
         The error carries `advice_without_value` if the key is missing altogether.
         """
         if self._cluster.supports("strong_consistency"):  # Otherwise only the recovery phase's reads prove a loss.
-            self._note_run(self._nodes[0], self._read(self.key))
+            self._record_step(self._nodes[0], self._read(self.key))
 
         advice = ""
         if "init" in self._definition.actions:
@@ -190,7 +190,7 @@ class KeyProbe:
         size = min(LARGE_VALUE_BYTES, self._definition.max_value_bytes or LARGE_VALUE_BYTES)
         write = self._try_size(size)
         if write.ok:
-            self._note_written(write.node, "x" * size)
+            self._record_write(write.node, "x" * size)
             return
         limit = bisect_left(range(1, size), True, key=lambda smaller: not self._try_size(smaller).ok)
         problem = f"a write of {size} bytes failed, and the largest value that was accepted has {limit} bytes"
@@ -206,11 +206,11 @@ class KeyProbe:
                 break
         return write
 
-    def _note_written(self, node: str, value: str) -> None:
+    def _record_write(self, node: str, value: str) -> None:
         self._values.append(value)
-        self._note_run(node, Put(self.key, value))
+        self._record_step(node, Put(self.key, value))
 
-    def _note_run(self, node: str, request: Request) -> None:
+    def _record_step(self, node: str, request: Request) -> None:
         stored = Invoke(request.function, request.arguments, request.access)
         self._executed.append(Send(node, stored, was_served=True, how="until a leader serves it"))
 
@@ -238,7 +238,7 @@ class KeyProbe:
         if mistakes := wrong(exchanges):
             first = mistakes[0]
             problem = f"{first.node} returned {_shown(first.response.result)} instead of {_shown(value)}"
-            later = self._look_again([first.node], value)
+            later = self._poll_for([first.node], value)
             if later.response.result == value:
                 raise _failure(f"{problem}, and the right value a moment later", LATE_VALUE, [first, later])
             if any(exchange.response.result == value for exchange in exchanges):
@@ -248,13 +248,15 @@ class KeyProbe:
             raise _failure("no node served a read", self._why_not_served("get", exchanges), exchanges)
         return [exchange.node for exchange in exchanges if exchange.ok]
 
-    def _look_again(self, nodes: Sequence[str], value: str) -> Exchange:
-        """Poll `nodes` for up to `LOOK_AGAIN_S`. Return a read of `value`, or else an OK read, or else any."""
+    def _poll_for(self, nodes: Sequence[str], value: str) -> Exchange:
+        """Poll `nodes` for up to `LATE_VALUE_TIMEOUT_S`. Return a read of `value`, or else an OK read, or else any."""
 
         def has_value(exchange: Exchange) -> bool:
             return bool(exchange.response.result == value)
 
-        exchanges = self._repeat(self._read(self.key), nodes, lambda reads: any(map(has_value, reads)), LOOK_AGAIN_S)
+        exchanges = self._repeat(
+            self._read(self.key), nodes, lambda reads: any(map(has_value, reads)), LATE_VALUE_TIMEOUT_S
+        )
         return max(exchanges, key=lambda exchange: (has_value(exchange), exchange.ok))
 
     def _until_served(
@@ -347,7 +349,7 @@ class KeyProbe:
             problem = f"after a kill, {problem}, and no node acknowledged a write of another key"
             return self._violation(problem, "", wrong, write)
 
-        again = self._look_again(self._nodes, self.value)  # The leader may have changed.
+        again = self._poll_for(self._nodes, self.value)  # The leader may have changed.
         advice = ""
         if again.response.result == self.value:
             problem = f"a stale read after a kill: {problem}, but a write of another key brought it back"
@@ -374,7 +376,7 @@ class KeyProbe:
     def _misread(self, problem: str, wrong: Exchange) -> StepError:
         result = wrong.response.result
         is_overwrite = len(self._values) > 1
-        if keys := _keys_that_find(self.value, wrong.body):
+        if keys := _settings_that_extract(self.value, wrong.body):
             advice = self._at("get", f"the response has the value, so set {keys} in [get]")
         elif result in self._values:
             advice = self._at("put", "make put replace an existing value; if it does, the store has lost the write")
@@ -417,7 +419,7 @@ def _failure(problem: str, advice: str, exchanges: Sequence[Exchange]) -> StepEr
     return StepError(problem, advice, lines, exchanges[0].node)
 
 
-def _keys_that_find(value: str, body: bytes) -> str:
+def _settings_that_extract(value: str, body: bytes) -> str:
     """Return the settings for the config's [get] table that would extract `value` from this HTTP body, or ""."""
     encoded = b64encode(value.encode()).decode()
     texts = {"": body.decode(errors="replace")}

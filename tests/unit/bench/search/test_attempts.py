@@ -71,7 +71,7 @@ def test_only_an_equally_severe_result_of_its_attempt_replaces_a_violation(
     search: Search, attempt: str, result: CheckResult, kinds: list[str]
 ) -> None:
     run_once(search, PROVEN, attempt, result)
-    assert search.result.kinds == kinds
+    assert search.result.signatures == kinds
 
 
 def test_the_summary_explains_a_violation_whose_seed_has_passed(search: Search) -> None:

@@ -28,7 +28,7 @@ from bench.search.cases import SearchSpace
 from bench.search.context import CaseEvent
 from bench.search.explore import Search
 from bench.search.pool import WorkerPool
-from bench.search.summary import best_changes, round_rows, skip_reasons, total_coverage, where_it_reproduced
+from bench.search.summary import best_changes, detection_phase, round_rows, skip_reasons, total_coverage
 from bench.systems.spec import SystemSpec
 from tests.unit.bench.cases import PASSED
 from tests.unit.bench.searches import this_process
@@ -97,7 +97,7 @@ def test_the_last_round_is_not_blamed_for_the_recovery_or_for_other_rounds(
 ) -> None:
     coverage = Coverage(rounds=(RoundEnded(2, 0, PlannedRound(first)), RoundEnded(5, 2, PlannedRound(ROUND))))
     run_once(search, [[CheckResult("check", Verdict.CRASH, "n2 exited", at_s)]], coverage)
-    assert where_it_reproduced(search.result.failures["check"]) == where
+    assert detection_phase(search.result.failures["check"]) == where
     assert [row.round for row in round_rows(search) if row.found] == credited
 
 
@@ -213,7 +213,7 @@ def test_the_result_names_a_violation_whose_case_another_invalid_has_interrupted
 
 def test_a_slow_search_is_advised_to_go_on_for_longer(search: Search) -> None:
     search.result.rounds_run = {spec.name: (1, 120.0) for spec in search.space.rounds[:-12]}
-    assert search.result.how_to_go_on == "continue with --resume --for 30m"
+    assert search.result.continuation_advice == "continue with --resume --for 30m"
 
 
 def test_a_search_without_seeds_left_is_not_advised_to_resume(search: Search) -> None:

@@ -55,7 +55,7 @@ def test_a_new_outage_is_reported_before_its_round_has_ended_and_gets_a_short_re
     run_stuck: Callable[..., tuple[Run, SearchContext]],
 ) -> None:
     run, search = run_stuck()
-    assert [event.result or event.activity for event in search.events[:3]] == ["longer_log", NAME, "longer_log"]
+    assert [event.signature or event.activity for event in search.events[:3]] == ["longer_log", NAME, "longer_log"]
     assert str(run.decisive.signature) == NAME
     assert outcomes(run) == [StallOutcome.CUT_SHORT]
     assert search.executions()["longer_log"] == (1, 0.0), "the wait for the outage is not the round's time"
@@ -65,7 +65,7 @@ def test_a_known_outage_is_not_reported(run_stuck: Callable[..., tuple[Run, Sear
     run, search = run_stuck(found=frozenset({NAME}))
     assert run.verdict == Verdict.OUTAGE
     assert outcomes(run) == [StallOutcome.CUT_SHORT]
-    assert not any(event.result for event in search.events)
+    assert not any(event.signature for event in search.events)
 
 
 def test_an_outage_that_is_ignored_ends_its_case_at_once(
@@ -83,7 +83,7 @@ def test_a_panic_is_reported_during_a_long_wait_only_if_its_process_has_ended(pr
     name = f"panic[{process}]"
     run_once(search, tmp_path, name)
     expected = [name, CRASH, name] if process == "ends" else [name, name]
-    assert [event.result or event.activity for event in search.events[: len(expected)]] == expected
+    assert [event.signature or event.activity for event in search.events[: len(expected)]] == expected
 
 
 def test_a_search_that_is_overdue_awaits_a_round_with_an_uncertain_violation(tmp_path: Path) -> None:
@@ -92,7 +92,7 @@ def test_a_search_that_is_overdue_awaits_a_round_with_an_uncertain_violation(tmp
     during_round = list(itertools.takewhile(lambda event: event.seconds is None, search.events))
     activities = RoundProgress({})
     activities.read(during_round, running=[during_round[0].seed])
-    assert activities.await_verdict()
+    assert activities.is_verdict_pending()
 
 
 def test_a_crash_that_is_ignored_ends_the_wait_of_its_round(tmp_path: Path) -> None:
@@ -115,7 +115,7 @@ def test_an_invalid_is_reported_before_the_recovery_of_its_case(tmp_path: Path) 
     assert run.verdict == Verdict.INVALID
     assert proof.verdict == Verdict.INVALID
     assert recovery.activity == "the recovery phase"
-    assert proof.result
+    assert proof.signature
 
 
 @pytest.mark.parametrize(("ignored", "is_known"), [((), True), (("lost write after cut",), False)])
@@ -160,7 +160,7 @@ def test_an_invalid_that_may_turn_out_to_be_ignored_is_not_reported_early(tmp_pa
     case = case_of(FAILING, seeded_bug="ack_on_append")
     run = run_case(case, runs=tmp_path, backend="simulated", visibility=Visibility.BLACK_BOX, search=search)
     assert run.verdict is Verdict.INVALID
-    assert not any(event.result for event in search.events)
+    assert not any(event.signature for event in search.events)
 
 
 @pytest.mark.parametrize("is_alone", [False, True])
