@@ -35,6 +35,5 @@ def shrink_command(options: CaseOptions, source: str, round_file: str | None, li
     failed = failure_to_shrink(out, runner, case, source)
     limit_s = SHRINK_S if limit_ms is None else limit_ms / 1000
     smallest, replay = Shrinker(out, runner, failed).shrink(limit_s, is_quick=limit_ms is None)
-    assert smallest.run is not None
-    print_run(out, smallest.run, replay, smallest.result)
+    print_run(out, smallest.finished_run, replay, smallest.result)
     print_lines(out, as_test_hint(smallest))

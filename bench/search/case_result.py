@@ -52,6 +52,12 @@ class CaseResult:
         return cls(case, result, ignored=ignored)
 
     @property
+    def finished_run(self) -> Run:
+        """The `run` of a result that must have one, because this command has run the case to its end."""
+        assert self.run is not None
+        return self.run
+
+    @property
     def violation(self) -> CheckResult | None:
         return self.result if self.result.verdict.is_violation else None
 

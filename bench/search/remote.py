@@ -46,9 +46,8 @@ class RemoteRunner:
                 runner = replace(runner, round_file=file)
             system = self.bundle.unpack(Path(scratch, "system"))
             result = self._run_once(runner, case, system)
-            assert result.run is not None
-            folder = result.run.folder
-            run = replace(result.run, folder=self.runner.runs / folder.relative_to(runner.runs))
+            folder = result.finished_run.folder
+            run = replace(result.finished_run, folder=self.runner.runs / folder.relative_to(runner.runs))
             files = store.pack(folder, case.system, self.runner.round_file) if folder.exists() else {}
             return replace(result, case=result.case.on(case.system), run=run, files=files)
 

@@ -220,8 +220,7 @@ def decide(
             result = runner.run(tried)
         print_case_result(console(stderr=True), result)
         write_report_if_kept(result)
-        assert result.run is not None
-        return result.run
+        return result.finished_run
 
     assert case.violation is not None
     with stack_hooks(out, case, None if attempts else Verdict(case.violation.verdict)) as is_added:
@@ -256,8 +255,7 @@ def follow(out: Console, results: Iterable[CaseResult]) -> Iterator[CaseResult]:
 
 def print_case_result(out: Console, result: CaseResult) -> None:
     """Print one line with the run's verdict, duration, ID and size, and its failure signature or reason."""
-    run = result.run
-    assert run is not None
+    run = result.finished_run
     executed = run.executed_case(result.case).body.size
     if result.violation:
         executed += f": {result.signature}"

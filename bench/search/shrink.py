@@ -124,24 +124,21 @@ def _is_sound(repeat: CaseResult, found: CaseResult) -> bool:
     Accept an INVALID run only if none of its waits timed out. Accept a crash or an outage only if the machine was
     not overloaded. Tolerate an overload or a round's timeout that the original failure, `found`, also had.
     """
-    assert repeat.run is not None
-    assert found.run is not None
     if repeat.result.verdict is not Verdict.INVALID:
         return not _was_overloaded(repeat) or _was_overloaded(found)
     if isinstance(repeat.case.body, Rounds):
-        missed_before = {ended.round.name for ended in found.run.coverage.rounds if ended.missed}
-        executed = repeat.run.coverage.rounds
+        missed_before = {ended.round.name for ended in found.finished_run.coverage.rounds if ended.missed}
+        executed = repeat.finished_run.coverage.rounds
         return any(
             ended.missed in ("", STOPPED_AT_VIOLATION) or ended.round.name in missed_before for ended in executed
         )
-    outcomes = (result for result in repeat.run.results if result.check == OUTCOME)
+    outcomes = (result for result in repeat.finished_run.results if result.check == OUTCOME)
     return all(outcome.verdict is Verdict.VALID or outcome.rule == STOPPED for outcome in outcomes)
 
 
 def _was_overloaded(failed: CaseResult) -> bool:
-    assert failed.run is not None
     violation_s = failed.result.at_s or math.inf
-    return any(overload.at_s <= violation_s for overload in failed.run.stored.evidence().records(Overloaded))
+    return any(overload.at_s <= violation_s for overload in failed.finished_run.stored.evidence().records(Overloaded))
 
 
 def size(case: Case) -> tuple[float, ...]:
@@ -185,8 +182,7 @@ def _default_settings(settings: Settings) -> Settings:
 
 def _fewer_rounds(failed: CaseResult, case: Case) -> Iterator[Case]:
     """Yield cases with a subset of the rounds, starting with the round that most likely caused the violation."""
-    assert failed.run is not None
-    executed = failed.run.coverage.rounds
+    executed = failed.finished_run.coverage.rounds
     rounds = tuple(case.body.entries)
     likely = likely_round(failed.result, executed)
     place = executed.index(likely) % len(rounds) if likely else 0
@@ -215,10 +211,9 @@ def _without_modifiers(case: Case, body: Rounds) -> Iterator[Case]:
 
 def _as_steps(failed: CaseResult, case: Case, body: Rounds) -> Iterator[Case]:
     """Yield cases that replace the failed round with explicit steps. Each gets two seeds, as steps run only once."""
-    assert failed.run is not None
     if failed.result.at_s is None:
         return
-    derived = candidate_steps(failed.result, failed.run.stored.evidence(), case)
+    derived = candidate_steps(failed.result, failed.finished_run.stored.evidence(), case)
     candidates = [_tidied(found) or found for found in derived if found]
     for seed in (case.seed, case.seed + 1):
         for found in candidates:
@@ -227,12 +222,11 @@ def _as_steps(failed: CaseResult, case: Case, body: Rounds) -> Iterator[Case]:
 
 def _lighter_round(failed: CaseResult, case: Case) -> Iterator[Case]:
     """Yield simpler variants of a one-round case: no faults, fewer nodes, one kind of fault less, a lighter load."""
-    assert failed.run is not None
     body = case.body
     assert isinstance(body, Rounds)
     if body.rounds != LOAD_ALONE:
         yield case.with_body(rounds=LOAD_ALONE, left_out=())
-        if body.nodes > USUAL_NODES and not failed.run.stored.manifest.system.definition.roles:
+        if body.nodes > USUAL_NODES and not failed.finished_run.stored.manifest.system.definition.roles:
             yield case.with_body(nodes=USUAL_NODES)
         for kind in reversed(failed.wanted.signature.faults):
             if kind not in body.left_out:

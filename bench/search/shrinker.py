@@ -108,12 +108,10 @@ class Shrinker:
                 progress = self._reduce(found, limit_s / 2, is_quick=is_quick)
                 self._save_most_reliable(fallbacks(progress), deadline_s)
         smallest = self._smallest
-        assert smallest.run is not None
-        assert found.run is not None
         if smallest.case.violation and smallest.run is not found.run:  # Its ID then stands for the smallest case.
-            store.write_atomically(smallest.run.folder / store.CASE, smallest.case.to_json())
-        write_report(smallest.run.folder)
-        return smallest, terminal.replay_command_for(_file_of(found), found.run.stored.manifest)
+            store.write_atomically(smallest.finished_run.folder / store.CASE, smallest.case.to_json())
+        write_report(smallest.finished_run.folder)
+        return smallest, terminal.replay_command_for(_file_of(found), found.finished_run.stored.manifest)
 
     def _save(self, better: CaseResult) -> None:
         self._smallest = replace(better, case=better.case.shrunk_from(self._found.case))
@@ -185,9 +183,8 @@ class Shrinker:
         left_s = deadline_s - time.monotonic()
         with closing(results), showing(self._out, "replaying the smallest case", left_s) as progress:
             for result in results:
-                assert result.run is not None
-                runs.append(result.run)
-                if check_result := find_in(result.run, wanted):
+                runs.append(result.finished_run)
+                if check_result := find_in(result.finished_run, wanted):
                     failed = replace(result, result=check_result, other_violations=())
                     reproduced += 1
                 progress.done = f"replaying the smallest case: {reproduced} of {len(runs)} failed"
@@ -200,9 +197,8 @@ class Shrinker:
 
 def as_test_hint(failed: CaseResult) -> str:
     """Return the `show --as-test` hint for a failure. Save its case first, unless it is the run's main failure."""
-    assert failed.run is not None
-    stored = failed.run.stored
-    if failed.result == failed.run.decisive:
+    stored = failed.finished_run.stored
+    if failed.result == failed.finished_run.decisive:
         return terminal.as_test_line(stored.id)
     file = _file_of(failed)
     store.write_atomically(file, failed.case.to_json())
@@ -211,8 +207,7 @@ def as_test_hint(failed: CaseResult) -> str:
 
 def _file_of(failed: CaseResult) -> Path:
     """Return the path for the smallest case of a failure. A run can have several kinds of violation."""
-    run = failed.run
-    assert run is not None
+    run = failed.finished_run
     file = run.folder / store.SMALLEST
     return file if failed.result == run.decisive else file.with_stem(f"{file.stem}-{run.results.index(failed.result)}")
 

@@ -241,8 +241,7 @@ def _announcement(search: Search, signature: str, after_s: float) -> str:
 
 
 def _report_hint(search: Search, signature: str) -> str:
-    run = search.result.failures[signature].run
-    assert run is not None
+    run = search.result.failures[signature].finished_run
     label = f"report of {signature}" if search.proven else "report"
     return f"{label}: {terminal.relative_path(run.stored.report)}\n{as_test_hint(search.result.failures[signature])}"
 
