@@ -22,7 +22,7 @@ from bench.search.capacity import ClusterCount, most_clusters
 from bench.search.case_result import CaseResult
 from bench.search.context import CHECKS, CaseEvent, SearchContext
 from bench.search.pool import WorkerPool, processes, shared_events
-from bench.search.shrink import ROUNDS_PER_ATTEMPT, ShrinkProgress, shrink_case
+from bench.search.shrink import ROUNDS_PER_ATTEMPT
 from bench.systems.config.threads import discard_library_logs
 from bench.systems.forkserver import preload
 from faults.processes.lifeline import die_with_parent
@@ -122,13 +122,6 @@ class CaseRunner:
                 yield result
                 if result.find_recurrence(case.violation):
                     return
-
-    def shrink(
-        self, failed: CaseResult, is_time_up: Callable[[], bool] | None = None
-    ) -> Generator[ShrinkProgress, None, None]:
-        """Shrink a failed case, and yield the progress after each attempt. Raises TimeUpError once `is_time_up()`."""
-        runner = replace(self, wanted=failed.wanted)
-        yield from shrink_case(failed, partial(runner.run_all, is_time_up=is_time_up))
 
 
 _terminated = threading.Event()

@@ -58,7 +58,7 @@ class ShrinkProgress:
 
 def shrink_case(
     failed: CaseResult, run_cases: Callable[[Iterable[Case]], Generator[CaseResult, None, None]]
-) -> Iterator[ShrinkProgress]:
+) -> Generator[ShrinkProgress, None, None]:
     """Shrink a failed case, and yield the progress after each attempt. `run_cases` must take its cases lazily."""
     wanted = failed.wanted
     progress = ShrinkProgress(failed)

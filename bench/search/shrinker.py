@@ -4,6 +4,7 @@ import time
 from collections.abc import Generator
 from contextlib import closing, suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from rich.console import Console
@@ -22,7 +23,7 @@ from bench.search.case_runner import CaseRunner
 from bench.search.explore import Search
 from bench.search.pool import TimeUpError
 from bench.search.replay import follow
-from bench.search.shrink import ShrinkProgress, fallbacks, has_several_rounds, size
+from bench.search.shrink import ShrinkProgress, fallbacks, has_several_rounds, shrink_case, size
 from faults.errors import UserError
 from faults.phrases import counted, listed
 from faults.processes.signals import preserving_interrupt
@@ -120,6 +121,7 @@ class Shrinker:
     def _reduce(self, failed: CaseResult, limit_s: float, *, is_quick: bool) -> ShrinkProgress:
         """Save ever smaller cases until none is left or `limit_s` has passed, and return the last progress."""
         best = ShrinkProgress(failed)
+        runner = replace(self._runner, wanted=failed.wanted)
         began_s = time.monotonic()
 
         def is_time_up() -> bool:
@@ -129,7 +131,7 @@ class Shrinker:
         try:
             with (
                 suppress(TimeUpError),
-                closing(self._runner.shrink(failed, is_time_up)) as steps,
+                closing(shrink_case(failed, partial(runner.run_all, is_time_up=is_time_up))) as steps,
                 showing(self._out, f"shrinking: {_describe_size(failed.case)}", limit_s) as progress,
             ):
                 progress.detail = "Ctrl-C keeps the smallest case so far"
@@ -221,9 +223,8 @@ def _rate(measured: CaseResult) -> float:
 def _describe_rate(measured: CaseResult) -> str:
     violation = measured.case.violation
     assert violation is not None
-    return (
-        f"({measured.case.body.size}) failed again in {violation.reproduced} of {counted(violation.attempts, 'replay')}"
-    )
+    replays = counted(violation.attempts, "replay")
+    return f"({measured.case.body.size}) failed again in {violation.reproduced} of {replays}"
 
 
 def _describe_size(case: Case) -> str:

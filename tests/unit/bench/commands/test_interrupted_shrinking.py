@@ -25,7 +25,7 @@ def test_ctrl_c_ends_shrinking_with_the_smallest_case_so_far(tmp_path: Path, mon
                 signal.raise_signal(signal.SIGINT)
 
     simulate_clusters(monkeypatch)
-    monkeypatch.setattr("bench.search.case_runner.shrink_case", interrupt_once_saved)
+    monkeypatch.setattr("bench.search.shrinker.shrink_case", interrupt_once_saved)
     monkeypatch.chdir(tmp_path)
     Path("large.json").write_bytes(case_of("harmless", "once", seeded_bug="commit_old_term").to_json())
 

@@ -32,7 +32,7 @@ def test_signal_while_shrinking_keeps_the_case_and_sets_the_status(
     runner = CliRunner(env={"BENCH_RUNS": str(tmp_path)})
     if command == SHRINK:
         assert runner.invoke(cli, f"{EXPLORE} --no-shrink").exit_code == 1
-    monkeypatch.setattr("bench.search.case_runner.shrink_case", lambda *_: signal.raise_signal(number))
+    monkeypatch.setattr("bench.search.shrinker.shrink_case", lambda *_: signal.raise_signal(number))
     result = runner.invoke(cli, command)
     assert result.exit_code == status, result.output
     assert "smallest.json" in result.output

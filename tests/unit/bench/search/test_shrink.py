@@ -20,7 +20,7 @@ from bench.runs.runner import Run
 from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
 from bench.search.pool import WorkerPool
-from bench.search.shrink import ShrinkProgress, fallbacks
+from bench.search.shrink import ShrinkProgress, fallbacks, shrink_case
 from faults.kinds import FullDisk, Pause
 from tests.unit.bench.cases import rounds_of
 from tests.unit.bench.searches import this_process
@@ -59,7 +59,7 @@ def scripted(fails: Fails, folder: Path) -> CaseRunner:
 def shrink(tmp_path: Path) -> Shrink:
     def shrink_with(case: Case, fails: Fails) -> ShrinkProgress:
         runner = scripted(fails, tmp_path)
-        *_, smallest = runner.shrink(CaseResult(case, LOST_WRITE, run=runner.record(case)))
+        *_, smallest = shrink_case(CaseResult(case, LOST_WRITE, run=runner.record(case)), runner.run_all)
         return smallest
 
     return shrink_with
