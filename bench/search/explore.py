@@ -16,7 +16,6 @@ from bench.core.verdict import Verdict
 from bench.runs import case_file, round_files
 from bench.runs.manifest import code_digest
 from bench.scenarios.rounds import Round
-from bench.search.attempts import CaseAttempt
 from bench.search.case_result import CaseResult, RunCase
 from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace
@@ -24,7 +23,7 @@ from bench.search.context import CaseEvent, SearchContext
 from bench.search.dask_cluster import dask_workers, why_incompatible
 from bench.search.order import Order
 from bench.search.pool import POLL_S, WorkerPool
-from bench.search.progress import RoundProgress, Totals
+from bench.search.progress import CaseAttempt, RoundProgress, Totals
 from bench.search.remote import RemoteRunner, receive
 from bench.search.search_result import SearchResult, read
 from bench.search.seeds import Ranges, count, difference, ranges_of, union

@@ -22,9 +22,9 @@ from bench.core.case import PlannedRound
 from bench.core.schedule import Schedule
 from bench.core.verdict import Verdict, worst
 from bench.runs import store
-from bench.search.attempts import CaseAttempt
 from bench.search.case_result import CaseResult
 from bench.search.cases import SearchSpace
+from bench.search.progress import CaseAttempt
 from bench.search.seeds import Ranges, count, difference, ranges_of, union
 from bench.search.selection import modifiers_of
 from bench.search.shrink import size
