@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 
 from bench.core.case import Case
@@ -88,9 +88,9 @@ class CaseResult:
 
     def by_signature(self) -> list[CaseResult]:
         """Split this result into one copy per failure signature. Return an empty list if there is no violation."""
-        return [self._only(violation) for violation in (self.violation, *self.other_violations) if violation]
+        return [self.with_only(violation) for violation in (self.violation, *self.other_violations) if violation]
 
-    def _only(self, violation: CheckResult) -> CaseResult:
+    def with_only(self, violation: CheckResult) -> CaseResult:
         """Return a copy with only this violation, which is also stored in its case."""
         case = self.case
         if self.run:
@@ -105,15 +105,9 @@ class CaseResult:
         if wanted is None:
             return next(iter(self.by_signature()), None)
         result = find_in(self.run, wanted) if self.run else None
-        if result is None:
-            return None
-        (repeat,) = replace(self, result=result, other_violations=(), ignored=wanted.ignored).by_signature()
-        return repeat
+        return replace(self, ignored=wanted.ignored).with_only(result) if result else None
 
     @property
     def wanted(self) -> StoredViolation:
         """The violation that replays of this failure must reproduce."""
         return stored_violation(self.result, self.run.coverage if self.run else Coverage(), self.ignored)
-
-
-RunCase = Callable[[Case], CaseResult]

@@ -16,7 +16,7 @@ from bench.core.verdict import Verdict
 from bench.runs import case_file, round_files
 from bench.runs.manifest import code_digest
 from bench.scenarios.rounds import Round
-from bench.search.case_result import CaseResult, RunCase
+from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace
 from bench.search.context import CaseEvent, SearchContext
@@ -117,11 +117,6 @@ class Search:
         return found
 
     @property
-    def has_only_earlier_cases(self) -> bool:
-        """Whether this is a resumed search that has earlier results, but has started no new case."""
-        return bool(self.done_earlier) and not self.totals.submitted
-
-    @property
     def done(self) -> Ranges:
         return difference(self.result.done, self.done_earlier)
 
@@ -214,7 +209,10 @@ class Search:
             while waiting and len(running) < capacity:
                 seed, _ = waiting[0]
                 waiting = difference(waiting, ranges_of([seed]))
-                running[self._submit(seed, workers, ends_at)] = seed
+                run_case = self._case_function(workers, ends_at)
+                future = workers.executor.submit(run_seed, code_digest(), seed, self.space, run_case)
+                running[future] = seed
+                self.totals.submitted = union(self.totals.submitted, ranges_of([seed]))
             if not running:  # There are no workers.
                 time.sleep(POLL_S)
             results: list[CaseResult] = []
@@ -236,13 +234,8 @@ class Search:
             if left_s < -grace_s and has_result and not self.activities.is_verdict_pending():
                 return
 
-    def _submit(self, seed: int, workers: WorkerPool, ends_at: float) -> Future[CaseResult]:
-        run_case = self._case_function(workers, ends_at)
-        future = workers.executor.submit(run_seed, code_digest(), seed, self.space, run_case)
-        self.totals.submitted = union(self.totals.submitted, ranges_of([seed]))
-        return future
-
-    def _case_function(self, workers: WorkerPool, ends_at: float) -> RunCase:
+    def _case_function(self, workers: WorkerPool, ends_at: float) -> Callable[[Case], CaseResult]:
+        """Return the function that runs the next case on a worker, with a snapshot of the search's progress."""
         rounds = [ended.round for run in self.totals.runs(decided=True) for ended in run.coverage.rounds]
         points = tuple((planned.name, planned.point) for planned in rounds if planned.point)
         context = SearchContext(
@@ -288,7 +281,7 @@ class Search:
         self.result.save(self.runner.runs)
 
 
-def run_seed(code: str, seed: int, space: SearchSpace, run_case: RunCase) -> CaseResult:
+def run_seed(code: str, seed: int, space: SearchSpace, run_case: Callable[[Case], CaseResult]) -> CaseResult:
     """Run the seed's case on a worker. Raises UserError unless the worker's sources have the digest `code`."""
     if reason := why_incompatible(code):
         raise UserError(f"a worker refuses to run seeds: {reason}")

@@ -177,7 +177,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         if result.error and not self.error:
             self.error = f"in the case of seed {result.case.seed}: {result.error.reason}"
         if not result.is_decided:
-            self._add_seeds(done=(), unknown=seed)
+            self.unknown = difference(union(self.unknown, seed), self.done)
             return
         for failure in result.by_signature():
             self._add_failure(failure.signature, failure, seed)
@@ -191,7 +191,8 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
                 if ended.round.modifier:
                     executions, _ = self.rounds_run.get(ended.round.pair, (0, 0.0))
                     self.rounds_run[ended.round.pair] = (executions + 1, 0.0)
-        self._add_seeds(done=seed, unknown=())  # Last, so that Ctrl-C cannot leave a seed done without its violation.
+        self.done = union(self.done, seed)  # Last, so that Ctrl-C cannot leave a seed done without its violation.
+        self.unknown = difference(self.unknown, self.done)
 
     def with_attempts(self, attempts: Iterable[CaseAttempt]) -> SearchResult:
         """Return a copy that adds the violations which cases reported mid-run, but which their final results lack."""
@@ -211,10 +212,6 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         system = str(self.space.system)  # The earlier command may have had the system config elsewhere.
         failures = {name: replace(failure, case=failure.case.on(system)) for name, failure in earlier.failures.items()}
         return msgspec.structs.replace(earlier, space=self.space, failures=failures, ignored=self.ignored)
-
-    def _add_seeds(self, done: Ranges, unknown: Ranges) -> None:
-        self.done = union(self.done, done)
-        self.unknown = difference(union(self.unknown, unknown), self.done)
 
     def _add_failure(self, signature: str, failure: CaseResult, seeds: Ranges) -> None:
         candidates = (self.failures.get(signature, failure), failure)

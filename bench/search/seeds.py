@@ -13,8 +13,8 @@ Ranges = tuple[tuple[int, int], ...]
 """Ascending, disjoint pairs of a first and a last seed."""
 
 
-def parse_seeds(text: str) -> Sequence[int]:
-    """Return the seeds of a text such as "0,5,7-9" in ascending order, each once. Raises UserError if malformed."""
+def select_seeds(text: str) -> Sequence[int]:
+    """Parse "0,5,7-9" into ascending, distinct seeds. A lone N means 0 to N - 1. Raises UserError if invalid or "0"."""
     ranges = []
     for part in text.split(","):
         match = re.fullmatch(r"(\d{1,18})(?:-(\d{1,18}))?", part.strip(), re.ASCII)
@@ -22,17 +22,11 @@ def parse_seeds(text: str) -> Sequence[int]:
         if not seeds:
             raise UserError(f"invalid seed {part!r}; write a range such as 0-99 or 7-7, or a list such as 0,5,7-9")
         ranges.append(seeds)
-    return ranges[0] if len(ranges) == 1 else sorted(set().union(*ranges))
-
-
-def select_seeds(text: str) -> Sequence[int]:
-    """Parse seeds like `parse_seeds`, but take a lone number N as seeds 0 to N - 1. Raises UserError for "0"."""
-    seeds = parse_seeds(text)
     if text.strip().isdigit():
-        seeds = range(seeds[0])
-    if not seeds:
-        raise UserError("0 selects no seeds; give a count such as 1000, or seeds such as 0-999 or 0,5,7-9")
-    return seeds
+        if int(text) == 0:
+            raise UserError("0 selects no seeds; give a count such as 1000, or seeds such as 0-999 or 0,5,7-9")
+        return range(int(text))
+    return ranges[0] if len(ranges) == 1 else sorted(set().union(*ranges))
 
 
 def format_ranges(ranges: Ranges) -> str:
@@ -65,8 +59,6 @@ def union(*sets: Iterable[tuple[int, int]]) -> Ranges:
 
 
 def difference(ranges: Ranges, removed: Ranges) -> Ranges:
-    if not ranges:
-        return ()
     for low, high in removed:
         below = ((first, min(last, low - 1)) for first, last in ranges if first < low)
         above = ((max(first, high + 1), last) for first, last in ranges if last > high)

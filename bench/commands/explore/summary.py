@@ -221,7 +221,7 @@ def _time_shares(coverage: Coverage) -> dict[str, float]:
 def _totals(search: Search, seconds: float, *, is_whole: bool) -> Iterator[str]:
     if search.result.reason:
         yield search.result.reason
-    if search.has_only_earlier_cases:
+    if search.done_earlier and not search.totals.submitted:
         cases = counted(count(search.done_earlier), "case")
         folder = terminal.relative_path(search.result.file(search.runner.runs).parent)
         yield f"no case ran now: this is the stored result of {cases}; to search again, delete {folder}"
