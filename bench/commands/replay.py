@@ -79,9 +79,9 @@ def replay_command(shared: CaseOptions, source: str, wants_json: bool, **values:
     is_answered = False
     try:
         for version, runs in done.items():
-            replay = Replay(source, shared._replace(system=version), options)
+            replay = Replay(out, source, shared._replace(system=version), options)
             _refuse_unused(replay.kind)
-            runs.extend(replay.run(out, prepare_runner, replay_until_kept))
+            runs.extend(replay.run(prepare_runner, replay_until_kept))
             _print_result(out, replay, runs, is_brief=wants_json)
             is_answered = replay.reproduction is not None
     finally:

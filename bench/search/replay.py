@@ -72,7 +72,8 @@ def systems_to_replay(source: str, chosen: SystemSpec | None, *, keep: bool) -> 
 class Replay:
     """The replay on one system of `source`: a case file, a run or a known bug. Raises UserError for any other."""
 
-    def __init__(self, source: str, case_options: CaseOptions, options: ReplayOptions) -> None:
+    def __init__(self, out: Console, source: str, case_options: CaseOptions, options: ReplayOptions) -> None:
+        self._out = out
         self._bug = THIRD_PARTY_BUGS.get(source)
         self._case_options = case_options
         self._options = options
@@ -119,15 +120,28 @@ class Replay:
             raise UserError(f"cannot ignore {case.violation.signature}: {advice}")
         return ReplayKind.VERIFY
 
-    def run(self, out: Console, prepare_runner: PrepareRunner, replay_until_kept: ReplayUntilKept) -> Iterator[Run]:
+    def run(self, prepare_runner: PrepareRunner, replay_until_kept: ReplayUntilKept) -> Iterator[Run]:
         """Yield each attempt's run. `prepare_runner` builds a live runner, and `replay_until_kept` serves --keep."""
         if self.kind is ReplayKind.SCENARIO:
             yield from self._run_scenario()
-        elif self.kind is ReplayKind.SIMULATE:
-            yield self._simulate(out)
-        else:
-            runner = prepare_runner(self._case_options, self._name, self._options.round_file)
-            yield from self._run_live(out, runner, replay_until_kept)
+            return
+        if self.kind is ReplayKind.SIMULATE:
+            yield self._simulate()
+            return
+        runner = prepare_runner(self._case_options, self._name, self._options.round_file)
+        runner = replace(runner, keep_all=self._options.keep_all, recovery=self._recovery)
+        if self._attempts == 1:  # Several attempts run in other processes, and each gets only a line.
+            runner = replace(runner, explain=partial(print_lines, self._out))
+        if self.kind is ReplayKind.VERIFY:
+            self.reproduction = Reproduction(self._case, self._options.ignored)
+            yield from self._verify(runner, self.reproduction)
+            return
+        with self._stack_hooks():
+            if self.kind is ReplayKind.KEEP:
+                print_lines(self._out, "replaying until the violation reproduces")
+                yield from replay_until_kept(partial(runner.record, self._case), self._attempts, self._print_miss)
+            else:
+                yield from self._run_attempts(runner)
 
     def _run_scenario(self) -> Iterator[Run]:
         from bench.runs.scenario_replay import replay_scenario  # Pytest is slow to import.
@@ -140,9 +154,9 @@ class Replay:
         keep = self._options.keep
         return replay_scenario(self._bug.file, system, runs_folder(), self._attempts, timeout_scale=scale, keep=keep)
 
-    def _simulate(self, out: Console) -> Run:
+    def _simulate(self) -> Run:
         round_file = self._options.round_file
-        with showing(out, "replaying"):
+        with showing(self._out, "replaying"):
             run = run_case(
                 self._case,
                 runs=runs_folder(),
@@ -155,21 +169,51 @@ class Replay:
         write_report(run.folder)
         return run
 
-    def _run_live(self, out: Console, runner: CaseRunner, replay_until_kept: ReplayUntilKept) -> Iterator[Run]:
-        case = self._case
-        runner = replace(runner, keep_all=self._options.keep_all, recovery=self._recovery)
-        if self._attempts == 1:  # Several attempts run in other processes, and each gets only a line.
-            runner = replace(runner, explain=partial(print_lines, out))
-        if self.kind is ReplayKind.VERIFY:
-            self.reproduction = Reproduction(case, self._options.ignored)
-            yield from decide(out, runner, case, self.reproduction, self._options.attempts)
-            return
-        with stack_hooks(out, case, self._earlier):
-            if self.kind is ReplayKind.KEEP:
-                print_lines(out, "replaying until the violation reproduces")
-                yield from replay_until_kept(partial(runner.record, case), self._attempts, self._print_miss)
-            else:
-                yield from attempt_case(out, runner, case, self._attempts)
+    def _verify(self, runner: CaseRunner, reproduction: Reproduction) -> Iterator[Run]:
+        """Replay the case --attempts times or, by default, until `reproduction` has a result. Add and yield each run.
+
+        Stack hooks change the timing and so cannot confirm a fix. Only an extra first attempt uses them.
+        """
+        run_once = partial(self._run_once, runner)
+        with self._stack_hooks(may_enable=not self._options.attempts) as is_added:
+            if is_added:
+                yield reproduction.add(run_once(self._case))
+        if self._options.attempts:
+            yield from map(reproduction.add, self._run_attempts(runner))
+            yield from reproduction.replay_original(run_once)
+        else:
+            yield from reproduction.run_attempts(run_once)
+
+    def _run_once(self, runner: CaseRunner, case: Case) -> Run:
+        with showing(self._out, "replaying"):
+            result = runner.run(case)
+        print_case_result(console(stderr=True), result)
+        write_report_if_kept(result)
+        return result.finished_run
+
+    def _run_attempts(self, runner: CaseRunner) -> Iterator[Run]:
+        if self._attempts == 1:
+            with showing(self._out, "replaying"):
+                run = runner.record(self._case)
+            write_report(run.folder)
+            yield run
+        else:
+            with closing(runner.run_all([self._case] * self._attempts)) as results:
+                yield from (result.finished_run for result in follow(self._out, results))
+
+    @contextmanager
+    def _stack_hooks(self, *, may_enable: bool = True) -> Iterator[bool]:
+        """Enable stack dump hooks in third-party nodes if the case's earlier verdict was OUTAGE.
+
+        The user's environment variable takes precedence. Yields whether this method enabled the hooks.
+        """
+        is_third_party = SystemSpec.parse(self._case.system).is_third_party
+        is_useful = self._earlier is Verdict.OUTAGE and is_third_party
+        is_added = may_enable and is_useful and hook_files.SWITCH not in os.environ
+        with environment(**{hook_files.SWITCH: "1"}) if is_added else nullcontext():
+            if hook_files.hooks_requested() and is_third_party:
+                print_lines(self._out, hook_files.NOTE)
+            yield is_added
 
     def _print_miss(self, run: Run) -> None:
         print_case_result(console(stderr=True), CaseResult.of(self._case, run))
@@ -191,57 +235,6 @@ def _earlier_violation(case: Case, source: str) -> Verdict | None:
     run = case_file.live_run_of(source, runs_path())
     verdict = run.manifest.verdict if run else None
     return verdict if verdict and verdict.is_violation else None
-
-
-@contextmanager
-def stack_hooks(out: Console, case: Case, earlier: Verdict | None) -> Iterator[bool]:
-    """Enable stack dump hooks in third-party nodes if the case's `earlier` verdict was OUTAGE.
-
-    The user's environment variable takes precedence. Yields whether this function enabled the hooks.
-    """
-    is_third_party = SystemSpec.parse(case.system).is_third_party
-    is_added = earlier is Verdict.OUTAGE and is_third_party and hook_files.SWITCH not in os.environ
-    with environment(**{hook_files.SWITCH: "1"}) if is_added else nullcontext():
-        if hook_files.hooks_requested() and is_third_party:
-            print_lines(out, hook_files.NOTE)
-        yield is_added
-
-
-def decide(
-    out: Console, runner: CaseRunner, case: Case, reproduction: Reproduction, attempts: int | None
-) -> Iterator[Run]:
-    """Replay the case `attempts` times or, with None, until `reproduction` has an answer. Add and yield each run.
-
-    Stack hooks change the timing and so cannot confirm a fix. Only an extra first attempt uses them.
-    """
-
-    def run_once(tried: Case) -> Run:
-        with showing(out, "replaying"):
-            result = runner.run(tried)
-        print_case_result(console(stderr=True), result)
-        write_report_if_kept(result)
-        return result.finished_run
-
-    assert case.violation is not None
-    with stack_hooks(out, case, None if attempts else Verdict(case.violation.verdict)) as is_added:
-        if is_added:
-            yield reproduction.add(run_once(case))
-    if attempts:
-        yield from map(reproduction.add, attempt_case(out, runner, case, attempts))
-        yield from reproduction.replay_original(run_once)
-    else:
-        yield from reproduction.run_attempts(run_once)
-
-
-def attempt_case(out: Console, runner: CaseRunner, case: Case, attempts: int) -> Iterator[Run]:
-    if attempts == 1:
-        with showing(out, "replaying"):
-            run = runner.record(case)
-        write_report(run.folder)
-        yield run
-    else:
-        with closing(runner.run_all([case] * attempts)) as results:
-            yield from (result.run for result in follow(out, results) if result.run)
 
 
 def follow(out: Console, results: Iterable[CaseResult]) -> Iterator[CaseResult]:
