@@ -11,13 +11,13 @@ from rich.console import Console
 
 from bench import PROGRAM
 from bench.commands.common.cases import (
-    as_json,
     case_options,
     ignore_option,
     json_option,
     prepare_runner,
     print_run,
     round_file_option,
+    run_as_json,
 )
 from bench.commands.common.options import refuse
 from bench.control.keep import replay_until_kept
@@ -133,7 +133,7 @@ def _print_result(out: Console, replay: Replay, runs: list[Run], *, is_brief: bo
 
 
 def _as_json(replay: Replay | None, runs: list[Run]) -> dict[str, object]:
-    result = as_json(worst_run(runs)) if runs else {"verdict": Verdict.ERROR}
+    result = run_as_json(worst_run(runs)) if runs else {"verdict": Verdict.ERROR}
     answer = {"answer": replay.reproduction.outcome} if replay and replay.reproduction else {}
     return {**result, **answer, "attempts": Counter(run.verdict for run in runs)}
 

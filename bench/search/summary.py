@@ -68,44 +68,147 @@ class RoundRow(NamedTuple):
         return "; ".join(parts)
 
 
-def total_coverage(search: Search) -> Coverage:
-    """Return the coverage of all cases of this command. It includes the cases without a verdict."""
-    return sum((run.coverage for run in search.totals.runs(decided=False)), _decided_coverage(search))
+class SearchSummary:
+    """The rounds and faults that a finished search has covered, those that it has skipped, and how to test more."""
 
+    def __init__(self, search: Search) -> None:
+        self._search = search
+        self._space = search.space
+        self._result = search.result
+        self._decided = sum((run.coverage for run in search.totals.runs(decided=True)), Coverage())
+        self.coverage = sum((run.coverage for run in search.totals.runs(decided=False)), self._decided)
+        """The coverage of all cases of this command, including the cases without a verdict."""
+        self.rounds = list(self._round_rows())
+        self.skips = [
+            *self._skipped_faults(),
+            *impossible_features(search.space.system),
+            _skipped_messages(search.space),
+            *self._skipped_rounds(),
+            *self._skipped_setups(),
+            *self._skipped_checks(),
+        ]
 
-def crash_points(search: Search) -> tuple[int, int]:
-    """Return how many distinct (round, crash point) pairs the search has tried, and how many it has discovered."""
-    met = _decided_coverage(search).preconditions_met
-    tried = {(planned.name, planned.point) for planned in met if planned.point}
-    seen = {(ended.round.name, point) for ended in total_coverage(search).rounds for point in ended.points}
-    return len(tried), len(seen)
+    def crash_points(self) -> tuple[int, int]:
+        """Return how many distinct (round, crash point) pairs the search has tried, and how many it has discovered."""
+        met = self._decided.preconditions_met
+        tried = {(planned.name, planned.point) for planned in met if planned.point}
+        seen = {(ended.round.name, point) for ended in self.coverage.rounds for point in ended.points}
+        return len(tried), len(seen)
 
+    def skip_reasons(self) -> dict[str, str]:
+        """Return the skipped rounds, faults and checks by reason, as in {"kill, pause": "left out by --faults"}."""
+        chosen = {spec.name for spec in self._space.rounds}
+        are_most_chosen = 2 * len(chosen) > len(self._search.known_rounds)
+        by_reason: dict[str, list[str]] = {}
+        for skip in self.skips:
+            is_one_of_many = skip.kind == "round" and skip.reason == NOT_CHOSEN and not are_most_chosen
+            by_reason.setdefault(skip.reason, []).append("all other rounds" if is_one_of_many else skip.name)
+        return {", ".join(dict.fromkeys(names)): reason for reason, names in by_reason.items()}
 
-def round_rows(search: Search) -> list[RoundRow]:
-    """Return a row for each round that this command has run."""
-    coverage = total_coverage(search)
-    met = [planned.name for planned in coverage.preconditions_met]
-    failures = (*search.totals.failed, *search.result.failures.values())
-    found = {(_only_round(failure), failure.result.verdict) for failure in failures}
-    rows = []
-    for name, known in search.known_rounds.items():
-        executed = [ended for ended in coverage.rounds if ended.round.name == name]
-        if not executed:
-            continue
-        row = RoundRow(
-            round=name,
-            executed=len(executed),
-            completed=sum(not ended.missed for ended in executed),
-            preconditions_met=met.count(name),
-            seconds=round(sum(ended.at_s - ended.since_s for ended in executed), 1),
-            longest_gap_s=coverage.write_gaps_ms[name] / 1000,
-            found=tuple(verdict for verdict in Verdict if (name, verdict) in found),
-            sources=known.sources,
-            shows=tuple(_bugs_by_round().get(name, ())),
-            has_stand_in=any(ended.has_stand_in for ended in executed),
-        )
-        rows.append(row)
-    return rows
+    def best_changes(self) -> list[Change]:
+        """Return the changes of settings, options, system config or machine that would test more, the best first.
+
+        Advice on cases without a verdict and on the system's settings comes first, as a longer search fixes neither.
+        """
+        changes = [*settings_changes(self.coverage.rounds), *rank(self.skips)]
+        if self._search.unknown and self._result.lacks_verdicts:
+            lost = Skipped(f"the rounds of {counted(count(self._search.unknown), 'more case')}", "no verdict")
+            changes.insert(0, Change('remove the cause of "no verdict" above', (lost,)))
+        return changes
+
+    def _round_rows(self) -> Iterator[RoundRow]:
+        """Yield a row for each round that this command has run."""
+        met = [planned.name for planned in self.coverage.preconditions_met]
+        failures = (*self._search.totals.failed, *self._result.failures.values())
+        found = {(_only_round(failure), failure.result.verdict) for failure in failures}
+        for name, known in self._search.known_rounds.items():
+            executed = [ended for ended in self.coverage.rounds if ended.round.name == name]
+            if not executed:
+                continue
+            yield RoundRow(
+                round=name,
+                executed=len(executed),
+                completed=sum(not ended.missed for ended in executed),
+                preconditions_met=met.count(name),
+                seconds=round(sum(ended.at_s - ended.since_s for ended in executed), 1),
+                longest_gap_s=self.coverage.write_gaps_ms[name] / 1000,
+                found=tuple(verdict for verdict in Verdict if (name, verdict) in found),
+                sources=known.sources,
+                shows=tuple(_bugs_by_round().get(name, ())),
+                has_stand_in=any(ended.has_stand_in for ended in executed),
+            )
+
+    def _not_covered(self, name: str, kind: str, weight: int = 1) -> Skipped:
+        keep_going = "continue past violations with --resume --keep-going"
+        change = keep_going if self._search.has_stopped else self._result.continuation_advice
+        return Skipped(name, f"not covered by any case with a verdict; {change}", change, kind, weight)
+
+    def _skipped_faults(self) -> Iterator[Skipped]:
+        # A round that has met its precondition without one of its faults does not need that fault on this system.
+        settled = self._result.preconditions_met - {overlapping_faults.__name__}
+        chosen = faults_of(spec for spec in self._space.rounds if spec.name not in settled)
+        misses = self._decided.misses
+        for fault in faults_of(self._search.known_rounds.values()):
+            if fault in self._result.faults_hit:
+                continue
+            if skip := impossible_fault(self._space.system, fault, self._space.left_out):
+                yield skip
+            elif fault in misses:
+                yield Skipped(fault, misses[fault], kind="fault")
+            elif fault in chosen:
+                yield self._not_covered(fault, "fault")
+            else:
+                yield Skipped(fault, NOT_CHOSEN, kind="fault")
+
+    def _skipped_rounds(self) -> Iterator[Skipped]:
+        chosen = {spec.name: spec for spec in self._space.rounds}
+        missed = unmet_preconditions(self._decided.results)
+        largest_size = len(self._space.system.definition.roles) or max(SIZES)
+        for name, known in self._search.known_rounds.items():
+            if name in self._result.preconditions_met:
+                continue
+            if name in missed:
+                yield Skipped(name, missed[name], kind="round")
+            elif name in chosen:
+                yield self._not_covered(name, "round", chosen[name].weight)
+            elif skip := impossible_round(self._space.system, known, self._space.left_out):
+                yield skip
+            else:
+                is_default = known.weight > 0 and known.minimum <= largest_size
+                yield Skipped(name, NOT_CHOSEN, CHOOSE_ALL if is_default else "", "round", known.weight)
+
+    def _skipped_setups(self) -> Iterator[Skipped]:
+        """Yield a `Skipped` for each item that needs a different workload, system config or disk model."""
+        system = self._space.system.definition
+        if system.why_unsupported("workload"):
+            return
+        faults_hit = self._result.faults_hit
+        others = [workload for workload in supported_workloads(system) if workload.name not in self._space.workloads]
+        first_by_checks = {workload.checks: workload.name for workload in reversed(others)}
+        for name in first_by_checks.values():
+            yield _setup_skip(f"the workload {name}", "search again with --workload NAME")
+        can_damage = impossible_fault(self._space.system, "damaged_file", self._space.left_out) is None
+        if can_damage and not system.checksummed_files and "damaged_file" not in faults_hit:
+            yield Skipped("checksums", CHECKSUMS, CHECKSUMS, weight=len(CHECKSUM_ROUNDS))
+        if system.compacts_after(self._space.case_of(0).plan) is None:
+            advice = "make the system compact early, and add compacts_after = 100 to the system config"
+            reason = f"the bench cannot tell whether the log was compacted; {advice}"
+            yield Skipped("compactions", reason, advice, weight=FEATURE_WEIGHT)
+        if "power_loss" in faults_hit and self._space.disk != "posix":
+            yield _setup_skip("missing directory fsyncs", "search again with --disk posix")
+
+    def _skipped_checks(self) -> Iterator[Skipped]:
+        """Yield each check that a case with a verdict has skipped, with one reason and the number of such cases."""
+        runs = self._search.totals.runs(decided=True)
+        by_check: dict[str, list[CheckResult]] = {}
+        for run in runs:
+            skipped = {result.check: result for result in run.results if result.verdict is Verdict.SKIPPED}
+            for check, result in skipped.items():
+                by_check.setdefault(check, []).append(result)
+        for check, results in by_check.items():
+            if results[0].rule != PRECONDITION_NOT_MET:  # The table of rounds counts those.
+                reason = results[0].reason.partition(";")[0]
+                yield Skipped(check, f"{reason} (in {len(results)} of {counted(len(runs), 'case')})")
 
 
 @cache
@@ -130,78 +233,12 @@ def detection_phase(failure: CaseResult) -> str:
     return ended.round.name if ended else ""
 
 
-def skip_reasons(search: Search) -> dict[str, str]:
-    """Map the names of skipped rounds, faults and checks to the reason. Names with one reason are joined by commas."""
-    chosen = {spec.name for spec in search.space.rounds}
-    are_most_chosen = 2 * len(chosen) > len(search.known_rounds)
-    by_reason: dict[str, list[str]] = {}
-    for skip in _skips(search):
-        is_one_of_many = skip.kind == "round" and skip.reason == NOT_CHOSEN and not are_most_chosen
-        by_reason.setdefault(skip.reason, []).append("all other rounds" if is_one_of_many else skip.name)
-    return {", ".join(dict.fromkeys(names)): reason for reason, names in by_reason.items()}
-
-
-def count_skips(search: Search) -> int:
-    """Return the number of rounds, faults, checks and setups that were skipped."""
-    return sum(1 for _ in _skips(search))
-
-
-def best_changes(search: Search) -> list[Change]:
-    """Return the changes of settings, options, system config or machine that would test more, the best first.
-
-    Advice on cases without a verdict and on the system's settings comes first, as a longer search fixes neither.
-    """
-    changes = [*settings_changes(total_coverage(search).rounds), *rank(_skips(search))]
-    if search.unknown and search.result.lacks_verdicts:
-        lost = Skipped(f"the rounds of {counted(count(search.unknown), 'more case')}", "no verdict")
-        changes.insert(0, Change('remove the cause of "no verdict" above', (lost,)))
-    return changes
-
-
-def _skips(search: Search) -> Iterator[Skipped]:
-    yield from _skipped_faults(search)
-    yield from impossible_features(search.space.system)
-    yield _skipped_messages(search.space)
-    yield from _skipped_rounds(search)
-    yield from _skipped_setups(search)
-    yield from _skipped_checks(search)
-
-
-def _decided_coverage(search: Search) -> Coverage:
-    return sum((run.coverage for run in search.totals.runs(decided=True)), Coverage())
-
-
 def _only_round(failure: CaseResult) -> str:
     """Return the name of the only round that the failed run executed, or "" if there was not exactly one."""
     if failure.run is None:
         return ""
     names = {ended.round.name for ended in failure.run.coverage.rounds}
     return names.pop() if len(names) == 1 else ""
-
-
-def _not_covered(search: Search, name: str, kind: str, weight: int = 1) -> Skipped:
-    keep_going = "continue past violations with --resume --keep-going"
-    change = keep_going if search.has_stopped else search.result.continuation_advice
-    return Skipped(name, f"not covered by any case with a verdict; {change}", change, kind, weight)
-
-
-def _skipped_faults(search: Search) -> Iterator[Skipped]:
-    space = search.space
-    # A round that has met its precondition without one of its faults does not need that fault on this system.
-    settled = search.result.preconditions_met - {overlapping_faults.__name__}
-    chosen = faults_of(spec for spec in space.rounds if spec.name not in settled)
-    misses = _decided_coverage(search).misses
-    for fault in faults_of(search.known_rounds.values()):
-        if fault in search.result.faults_hit:
-            continue
-        if skip := impossible_fault(space.system, fault, space.left_out):
-            yield skip
-        elif fault in misses:
-            yield Skipped(fault, misses[fault], kind="fault")
-        elif fault in chosen:
-            yield _not_covered(search, fault, "fault")
-        else:
-            yield Skipped(fault, NOT_CHOSEN, kind="fault")
 
 
 def _skipped_messages(space: SearchSpace) -> Skipped:
@@ -211,60 +248,5 @@ def _skipped_messages(space: SearchSpace) -> Skipped:
     )
 
 
-def _skipped_rounds(search: Search) -> Iterator[Skipped]:
-    space = search.space
-    chosen = {spec.name: spec for spec in space.rounds}
-    missed = unmet_preconditions(_decided_coverage(search).results)
-    largest_size = len(space.system.definition.roles) or max(SIZES)
-    for name, known in search.known_rounds.items():
-        if name in search.result.preconditions_met:
-            continue
-        if name in missed:
-            yield Skipped(name, missed[name], kind="round")
-        elif name in chosen:
-            yield _not_covered(search, name, "round", chosen[name].weight)
-        elif skip := impossible_round(space.system, known, space.left_out):
-            yield skip
-        else:
-            is_default = known.weight > 0 and known.minimum <= largest_size
-            yield Skipped(name, NOT_CHOSEN, CHOOSE_ALL if is_default else "", "round", known.weight)
-
-
-def _skipped_setups(search: Search) -> Iterator[Skipped]:
-    """Yield a `Skipped` for each item that needs a different workload, system config or disk model."""
-    space = search.space
-    system = space.system.definition
-    if system.why_unsupported("workload"):
-        return
-    faults_hit = search.result.faults_hit
-    others = [workload for workload in supported_workloads(system) if workload.name not in space.workloads]
-    first_by_checks = {workload.checks: workload.name for workload in reversed(others)}
-    for name in first_by_checks.values():
-        yield _setup_skip(f"the workload {name}", "search again with --workload NAME")
-    can_damage = impossible_fault(space.system, "damaged_file", space.left_out) is None
-    if can_damage and not system.checksummed_files and "damaged_file" not in faults_hit:
-        yield Skipped("checksums", CHECKSUMS, CHECKSUMS, weight=len(CHECKSUM_ROUNDS))
-    if system.compacts_after(space.case_of(0).plan) is None:
-        advice = "make the system compact early, and add compacts_after = 100 to the system config"
-        reason = f"the bench cannot tell whether the log was compacted; {advice}"
-        yield Skipped("compactions", reason, advice, weight=FEATURE_WEIGHT)
-    if "power_loss" in faults_hit and space.disk != "posix":
-        yield _setup_skip("missing directory fsyncs", "search again with --disk posix")
-
-
 def _setup_skip(name: str, change: str) -> Skipped:
     return Skipped(name, change, change, weight=FEATURE_WEIGHT)
-
-
-def _skipped_checks(search: Search) -> Iterator[Skipped]:
-    """Yield each check that a case with a verdict has skipped, with one reason and the number of such cases."""
-    runs = search.totals.runs(decided=True)
-    by_check: dict[str, list[CheckResult]] = {}
-    for run in runs:
-        skipped = {result.check: result for result in run.results if result.verdict is Verdict.SKIPPED}
-        for check, result in skipped.items():
-            by_check.setdefault(check, []).append(result)
-    for check, results in by_check.items():
-        if results[0].rule != PRECONDITION_NOT_MET:  # The table of rounds counts those.
-            reason = results[0].reason.partition(";")[0]
-            yield Skipped(check, f"{reason} (in {len(results)} of {counted(len(runs), 'case')})")

@@ -83,7 +83,7 @@ def print_run(out: Console, run: Run, replay: str = "", only: CheckResult | None
     print_lines(out, "\n".join(brief(view, [only] if only else notable(view), replay)))
 
 
-def as_json(run: Run) -> dict[str, Any]:
+def run_as_json(run: Run) -> dict[str, Any]:
     return {
         "verdict": run.verdict,
         "signature": str(signature(run.decisive)) if run.verdict.is_violation else None,

@@ -13,24 +13,17 @@ import click
 from rich.console import Console
 
 from bench import PROGRAM
-from bench.commands.common.cases import as_json, case_options, ignore_option, json_option, prepare_runner
+from bench.commands.common.cases import case_options, ignore_option, json_option, prepare_runner
 from bench.commands.common.errors import print_error
 from bench.commands.common.options import GoDuration, refuse, seeded_bug_option
 from bench.commands.explore.junit import JunitCase, writing_junit
-from bench.commands.explore.summary import (
-    overview_as_json,
-    print_overview,
-    result_text,
-    summary_as_json,
-    write_summary_page,
-)
+from bench.commands.explore.summary import SearchReport
 from bench.core.case import Settings
 from bench.core.verdict import Verdict, Visibility
 from bench.report import terminal
 from bench.report.console import console, print_lines
 from bench.report.progress import showing
 from bench.runs.round_files import known_rounds
-from bench.runs.store import CASE, SMALLEST
 from bench.search.case_options import CaseOptions
 from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
@@ -170,7 +163,8 @@ def _run(
         ended_s = time.monotonic()
         shrink_failures(out, search, began_s + limit_s - ended_s if shrinks else 0)
     finally:
-        _print_result(out, search, (ended_s or time.monotonic()) - began_s, verbose=verbose, wants_json=wants_json)
+        report = SearchReport(search, (ended_s or time.monotonic()) - began_s)
+        _print_result(out, report, verbose=verbose, wants_json=wants_json)
         if ended_s is None and search.result.done:
             with suppress(OSError):  # After SIGHUP there may be no terminal to write to.
                 _print_progress("to continue this search, run the same command with --resume")
@@ -246,37 +240,13 @@ def _report_hint(search: Search, signature: str) -> str:
     return f"{label}: {terminal.relative_path(run.stored.report)}\n{as_test_hint(search.result.failures[signature])}"
 
 
-def _print_result(out: Console, search: Search, seconds: float, *, verbose: bool, wants_json: bool) -> None:
-    page = write_summary_page(search, seconds)
-    print_lines(out, result_text(search, seconds, page, verbose=verbose))
+def _print_result(out: Console, report: SearchReport, *, verbose: bool, wants_json: bool) -> None:
+    page = report.write_page()
+    print_lines(out, report.text(page, verbose=verbose))
     if verbose:
-        print_overview(out, search.result, search.runner.round_file)
+        print_lines(out, report.overview_text())
     if wants_json:
-        document = _as_json(search) | {"summary": summary_as_json(search, seconds), "page": str(page)}
-        click.echo(json.dumps(document))
-
-
-def _as_json(search: Search) -> dict[str, object]:
-    counting = (failure for failure in search.totals.failed if failure.signature not in search.result.ignored)
-    failed = sorted(counting, key=lambda failure: failure.result.verdict.rank)
-    runs = list({failure.run.folder: failure.run for failure in failed if failure.run}.values())
-    document: dict[str, object] = {
-        "cases": count(search.done),
-        "not_checked": count(search.unknown),
-        "done_earlier": count(search.done_earlier),
-        "failed": [as_json(run) for run in runs],
-    }
-    result = search.result
-    violation = None
-    if runs and failed[0].result.verdict is result.verdict:
-        folder = runs[0].folder
-        file = folder / SMALLEST if (folder / SMALLEST).exists() else folder / CASE
-        violation = {"seed": failed[0].case.seed, "file": str(file), **as_json(runs[0])}
-    elif result.signatures:  # The worst violation has no run: its case did not end, or an earlier command ran it.
-        signature = result.signatures[0]
-        file = result.case_file(search.runner.runs, signature)
-        violation = {"seed": result.failures[signature].case.seed, "file": str(file), "verdict": result.verdict}
-    return {**document, "violation": violation, "search": overview_as_json(result)}
+        click.echo(json.dumps(report.as_json(page)))
 
 
 def _junit_cases(search: Search) -> Iterator[JunitCase]:

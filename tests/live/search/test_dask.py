@@ -24,7 +24,7 @@ from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace
 from bench.search.dask_cluster import DASK_SETTINGS, dask_workers
 from bench.search.explore import Search
-from bench.search.summary import round_rows
+from bench.search.summary import SearchSummary
 from bench.systems.spec import SystemSpec
 from faults.host import host
 from faults.processes.proc import DEAD
@@ -175,7 +175,7 @@ def test_config_reaches_a_worker_by_content_and_the_failing_run_comes_back(
     assert run.manifest.verdict == "CRASH"
     assert run.manifest.plan.system == str(config)
     assert bool(run.evidence().timeline)
-    assert {row.round for row in round_rows(search)} == {"once"}
+    assert {row.round for row in SearchSummary(search).rounds} == {"once"}
     assert search.activities.count_begun(["once"]), "the case's events have reached the search"
     assert run.manifest.file == str(own), "the replay command names this file"
 

@@ -12,7 +12,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from bench.commands.explore.summary import summary_text
+from bench.commands.explore.summary import SearchReport
 from bench.core.verdict import CheckResult, Verdict
 from bench.core.violation import FailureSignature
 from bench.scenarios.rounds import ROUNDS
@@ -76,7 +76,7 @@ def test_only_an_equally_severe_result_of_its_attempt_replaces_a_violation(
 
 def test_the_summary_explains_a_violation_whose_seed_has_passed(search: Search) -> None:
     run_once(search, PROVEN, "retry", PASSED)
-    assert "1 attempt with a violation on a lost worker" in summary_text(search, seconds=1)
+    assert "1 attempt with a violation on a lost worker" in SearchReport(search, seconds=1).summary_text()
 
 
 def test_an_invalid_that_the_final_reads_rename_is_found_once(search: Search) -> None:

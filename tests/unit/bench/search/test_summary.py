@@ -14,7 +14,7 @@ from typing import cast
 import pytest
 
 from bench.checkers.fault_coverage import REAL_PARTITIONS
-from bench.commands.explore.summary import summary_text, write_summary_page
+from bench.commands.explore.summary import SearchReport
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.coverage import Coverage, RoundResult
 from bench.core.timeline import RoundEnded
@@ -28,7 +28,7 @@ from bench.search.cases import SearchSpace
 from bench.search.context import CaseEvent
 from bench.search.explore import Search
 from bench.search.pool import WorkerPool
-from bench.search.summary import best_changes, detection_phase, round_rows, skip_reasons, total_coverage
+from bench.search.summary import SearchSummary, detection_phase
 from bench.systems.spec import SystemSpec
 from tests.unit.bench.cases import PASSED
 from tests.unit.bench.searches import this_process
@@ -69,18 +69,18 @@ def run_once(search: Search, cases: list[list[CheckResult] | None], coverage: Co
 
     executor = cast("Executor", SimpleNamespace(submit=submit))
     list(search.run(WorkerPool(executor, lambda _: len(cases)), limit_s=0))
-    return summary_text(search, seconds=1)
+    return SearchReport(search, seconds=1).summary_text()
 
 
 def test_a_fault_that_never_hit_is_listed_as_skipped(search: Search) -> None:
     run_once(search, [[PASSED]])
     assert search.result.verdict is Verdict.UNKNOWN
-    assert skip_reasons(search)["pause"] == "n1 was down"
+    assert SearchSummary(search).skip_reasons()["pause"] == "n1 was down"
 
 
 def test_a_crash_point_is_tried_only_if_its_round_met_its_precondition(search: Search) -> None:
     assert "1 of 2 crash points tried" in run_once(search, [[PASSED]])
-    (row,) = round_rows(search)
+    (row,) = SearchSummary(search).rounds
     assert (row.round, row.executed, row.preconditions_met, row.seconds) == (ROUND, 2, 1, 5)
 
 
@@ -98,7 +98,7 @@ def test_the_last_round_is_not_blamed_for_the_recovery_or_for_other_rounds(
     coverage = Coverage(rounds=(RoundEnded(2, 0, PlannedRound(first)), RoundEnded(5, 2, PlannedRound(ROUND))))
     run_once(search, [[CheckResult("check", Verdict.CRASH, "n2 exited", at_s)]], coverage)
     assert detection_phase(search.result.failures["check"]) == where
-    assert [row.round for row in round_rows(search) if row.found] == credited
+    assert [row.round for row in SearchSummary(search).rounds if row.found] == credited
 
 
 @pytest.mark.parametrize("has_stand_in", [False, True])
@@ -108,7 +108,10 @@ def test_a_round_with_a_stand_in_counts_but_not_for_its_public_bugs(search: Sear
     summary = run_once(search, [[PASSED]], Coverage(rounds=(ended,), results=(RoundResult(ended),)))
     assert search.result.preconditions_met == {name}
     assert ("a random node stood in for the leader in 1 kind of round" in summary) == has_stand_in
-    for text in summary_text(search, seconds=1, verbose=True), write_summary_page(search, seconds=1).read_text():
+    for text in (
+        SearchReport(search, seconds=1).summary_text(verbose=True),
+        SearchReport(search, seconds=1).write_page().read_text(),
+    ):
         assert (
             f"{'skipped' if has_stand_in else 'tested'}: nats_7564, zookeeper_2003; modelled on nats-server#7564"
             in text
@@ -118,7 +121,7 @@ def test_a_round_with_a_stand_in_counts_but_not_for_its_public_bugs(search: Sear
 
 def test_the_longest_outage_names_its_round(search: Search) -> None:
     run_once(search, [[PASSED]])
-    assert f"2.5 s, in {ROUND}" in summary_text(search, seconds=1, verbose=True)
+    assert f"2.5 s, in {ROUND}" in SearchReport(search, seconds=1).summary_text(verbose=True)
 
 
 @pytest.mark.parametrize("peers", ["peers", "peers over udp"])
@@ -134,7 +137,7 @@ def test_the_missing_faults_of_messages_are_listed_as_skipped(peers: str, tmp_pa
         CaseRunner(tmp_path),
         ((0, 9),),
     )
-    skips = " ".join(skip_reasons(search))
+    skips = " ".join(SearchSummary(search).skip_reasons())
     assert "duplication and reordering of messages within a TCP connection" in skips
     assert ("delay, duplication and reordering of datagrams" in skips) == ("udp" in peers)
 
@@ -143,8 +146,8 @@ def test_an_unknown_case_at_the_time_limit_is_counted_with_its_rounds(search: Se
     summary = run_once(search, [[PASSED], [CheckResult("outcome", Verdict.UNKNOWN, "n3 is stuck")]])
     assert "2 cases (1 passed, 1 without a verdict)" in summary
     assert "n3 is stuck" in summary
-    assert round_rows(search)[0].executed == 4
-    assert total_coverage(search).acknowledged == 2 * COVERAGE.acknowledged
+    assert SearchSummary(search).rounds[0].executed == 4
+    assert SearchSummary(search).coverage.acknowledged == 2 * COVERAGE.acknowledged
 
 
 def test_a_case_in_flight_at_an_invalid_is_counted_as_interrupted(search: Search) -> None:
@@ -157,16 +160,16 @@ def test_a_check_that_only_some_cases_skip_is_counted(search: Search) -> None:
     met = CheckResult("recovery_check", Verdict.VALID, "all nodes restarted")
     skipped = CheckResult("recovery_check", Verdict.SKIPPED, "no restart")
     run_once(search, [[met], [PASSED, skipped, skipped], [met]])
-    assert skip_reasons(search)["recovery_check"] == "no restart (in 1 of 3 cases)"
-    assert PASSED.check not in skip_reasons(search)
+    assert SearchSummary(search).skip_reasons()["recovery_check"] == "no restart (in 1 of 3 cases)"
+    assert PASSED.check not in SearchSummary(search).skip_reasons()
 
 
 def test_a_short_search_is_advised_to_go_on_before_anything_else(search: Search) -> None:
     summary = run_once(search, [[PASSED]])
-    best, second, third, fourth, *_ = best_changes(search)
+    best, second, third, fourth, *_ = SearchSummary(search).best_changes()
     assert best.advice == "continue with --resume --for 10m"
     assert summary.endswith(f"1. {best}\n  2. {second}\n  3. {third}")
-    assert str(fourth) in summary_text(search, seconds=1, verbose=True)
+    assert str(fourth) in SearchReport(search, seconds=1).summary_text(verbose=True)
 
 
 def lag(*, is_seen: bool) -> RoundEnded:
@@ -302,7 +305,7 @@ def test_a_round_that_gave_a_finding_rests_and_then_runs_again(
 def test_caveats_stay_on_the_screen_and_only_verbose_lists_rounds_and_skips(search: Search) -> None:
     coverage = replace(COVERAGE, writes=10, verified_writes=4)
     summary = run_once(search, [[PASSED], [CheckResult("outcome", Verdict.UNKNOWN, "n3 is stuck")]], coverage)
-    whole = summary_text(search, seconds=1, verbose=True)
+    whole = SearchReport(search, seconds=1).summary_text(verbose=True)
     for caveat in ("40% of 20 writes verified", "n3 is stuck"):
         assert caveat in summary
     for detail in (ROUND, "pause: n1 was down"):
