@@ -59,32 +59,28 @@ def export(run: StoredRun, folder: Path) -> list[str]:
         return [*_export_evidence(view, folder), f"no {SCRIPT}, because {reason}"]
     source = manifest.system.absolute().config_file
     config = schema.read(source) if source else None
-    own = Path(manifest.file) if manifest.file else None
+    round_file = Path(manifest.file) if manifest.file else None
 
     system, builds = _portable_name(manifest.system.absolute())
-    view = _portable_view(view, case, system, own)
+    view = _portable_view(view, case, system, round_file)
     arguments = terminal.repeat_command(replace(view.run, folder=Path())).removeprefix(PROGRAM)
     command = f"python -m raft_bench{arguments}"
-    copies = [*_copy(own, folder, OWN), *_copy(source, folder, SYSTEM)]
+    copies = [*_copy(round_file, folder, OWN), *_copy(source, folder, SYSTEM)]
     names = {run.folder.absolute(): "RUN"}
-    if own:
-        names[own.parent] = str(OWN)
+    if round_file:
+        names[round_file.parent] = str(OWN)
     if source:
         names[source.parent] = str(SYSTEM)
     view = _with_redacted_log(view, names)
-    issue = _issue(view, result, config, own, command=command, builds=builds)
+    issue = _issue(view, result, config, round_file, command=command, builds=builds)
     script = f'{USE_CLONE}\ncd "$(dirname "$0")" && exec {command} "$@"\n'
-    texts = {"ISSUE.md": issue, SCRIPT: script, **_evidence_texts(view)}
-    store.unpack(folder, {file: redact(text, names).encode() for file, text in texts.items()})
-    return [*texts, *copies]
+    return [*_write_files(view, folder, names, {"ISSUE.md": issue, SCRIPT: script}), *copies]
 
 
 def _export_evidence(view: RunView, folder: Path) -> list[str]:
     """Write only the report and logs, for a run without a violation or a replay. Return the files' relative paths."""
     names = {view.run.folder.absolute(): "RUN"}
-    texts = _evidence_texts(_with_redacted_log(replace(view, case=None), names))
-    store.unpack(folder, {file: redact(text, names).encode() for file, text in texts.items()})
-    return list(texts)
+    return _write_files(_with_redacted_log(replace(view, case=None), names), folder, names, {})
 
 
 def _why_no_replay(run: StoredRun, case: Case | None) -> str:
@@ -101,14 +97,14 @@ def _why_no_replay(run: StoredRun, case: Case | None) -> str:
     return ""
 
 
-def _portable_view(view: RunView, case: Case | None, system: str, own: Path | None) -> RunView:
-    """Return a copy of `view` that refers to the exported `system` and the exported copy of the rounds file `own`."""
+def _portable_view(view: RunView, case: Case | None, system: str, round_file: Path | None) -> RunView:
+    """Return a copy of `view` that refers to the exported `system` and the exported copy of `round_file`."""
     manifest = view.run.manifest
     portable = structs.replace(
         manifest,
         kind=RunKind.CASE if case else manifest.kind,
         plan=structs.replace(manifest.plan, system=system),
-        file=str(OWN / own.name) if own else None,
+        file=str(OWN / round_file.name) if round_file else None,
     )
     return replace(view, run=StoredRun(view.run.folder, portable), case=case.on(system) if case else None)
 
@@ -119,13 +115,15 @@ def _with_redacted_log(view: RunView, names: Mapping[Path, str]) -> RunView:
     return replace(view, log=[line._replace(message=text) for line, text in zip(view.log, messages, strict=False)])
 
 
-def _evidence_texts(view: RunView) -> dict[str, str]:
-    texts = {store.REPORT: page.page(view)}
+def _write_files(view: RunView, folder: Path, names: Mapping[Path, str], extra: Mapping[str, str]) -> list[str]:
+    """Write the `extra` files and the run's report, case and logs, all redacted. Return their relative paths."""
+    texts = {**extra, store.REPORT: page.page(view)}
     if view.case:
         texts[store.CASE] = view.case.to_json().decode()
     for file in (store.LOG, store.HISTORY, store.TIMELINE):
         texts[f"logs/{file}"] = _without_applications(_read(view.run.folder / file), view.evidence.applications)
-    return texts
+    store.unpack(folder, {file: redact(text, names).encode() for file, text in texts.items()})
+    return list(texts)
 
 
 def _without_applications(text: str, names: Collection[str]) -> str:
@@ -182,11 +180,11 @@ def _copy(source: Path | None, folder: Path, part: Path) -> list[str]:
     return lines
 
 
-def _summaries(own: Path | None) -> dict[str, str]:
-    """Return one-line descriptions by name, for the built-in rounds and the functions in the rounds file `own`."""
+def _summaries(round_file: Path | None) -> dict[str, str]:
+    """Return one-line descriptions by name, for the built-in rounds and the functions in `round_file`."""
     summaries = {built_in.family: built_in.description for built_in in ROUNDS.values()}
-    if own:
-        for statement in ast.parse(own.read_bytes()).body:
+    if round_file:
+        for statement in ast.parse(round_file.read_bytes()).body:
             if isinstance(statement, ast.FunctionDef):
                 docstring = ast.get_docstring(statement) or ""
                 summaries[statement.name] = docstring.partition("\n")[0]
@@ -194,7 +192,7 @@ def _summaries(own: Path | None) -> dict[str, str]:
 
 
 def _issue(
-    view: RunView, result: CheckResult, system: schema.SystemConfig | None, own: Path | None, **more: object
+    view: RunView, result: CheckResult, system: schema.SystemConfig | None, round_file: Path | None, **more: object
 ) -> str:
     manifest = view.run.manifest
     used = fields_in(to_builtins(system))
@@ -212,7 +210,7 @@ def _issue(
         config=system,
         options=manifest.system.options.items(),
         settings={name: value for name, value in settings_fields(manifest.plan.settings).items() if name in used},
-        summaries=_summaries(own),
+        summaries=_summaries(round_file),
         until_s=result.at_s or view.evidence.end_s,
         rounds=list(view.evidence.records(RoundEnded)),
         events=sorted(events, key=lambda event: event.at_s),
