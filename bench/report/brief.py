@@ -160,7 +160,7 @@ def events(explanation: Explanation, rows: float = math.inf) -> list[str]:
         ]
     if not before:
         return []
-    heading = f"events before the {explanation.noun} at {violation.at_s:.4f}, in seconds from the start"
+    heading = f"events before the {violation.kind.value} at {violation.at_s:.4f}, in seconds from the start"
     kept = list(before)
     by_importance = sorted(before, key=lambda event: event.kind is EventKind.RESPONSE)
     droppable = [event for event in by_importance[:-1] if not event.is_essential]

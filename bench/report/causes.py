@@ -35,17 +35,15 @@ ELECTIONS = (EventKind.CAMPAIGN, EventKind.VOTE, EventKind.ELECTED, EventKind.ST
 ALWAYS_SHOWN = (EventKind.DIVERGED, EventKind.OPERATOR, EventKind.SUMMARY)
 FAULT_STARTS = (EventKind.DOWN, EventKind.FAULT)
 FAULT_ENDS = (EventKind.UP, EventKind.HEALED)
-CAUSAL_ORDER = (
-    EventKind.CAMPAIGN,
-    EventKind.ELECTED,
-    EventKind.COMMIT,
-    EventKind.STEPPED_DOWN,
-    EventKind.DIVERGED,
-    EventKind.RESPONSE,
-)
 ORDER = {
     EventKind.DOWN: -1,
-    **{kind: position for position, kind in enumerate((*CAUSAL_ORDER, EventKind.SUMMARY), start=1)},
+    EventKind.CAMPAIGN: 1,
+    EventKind.ELECTED: 2,
+    EventKind.COMMIT: 3,
+    EventKind.STEPPED_DOWN: 4,
+    EventKind.DIVERGED: 5,
+    EventKind.RESPONSE: 6,
+    EventKind.SUMMARY: 7,
 }
 """The order of simultaneous events, in which a crash precedes the restart and an election precedes its commits."""
 
@@ -57,11 +55,6 @@ class Explanation:
     result: CheckResult
     events: tuple[Event, ...]
     """In time order, ending with the violation."""
-
-    @property
-    def noun(self) -> str:
-        """The word for what is explained: "failure" for a test's own assertion or wait, and otherwise "violation"."""
-        return self.events[-1].kind.value
 
     @property
     def final_burst_s(self) -> tuple[float, float]:
@@ -171,8 +164,7 @@ def _with_essentials(result: CheckResult, evidence: Evidence, events: list[Event
 
 
 def _relevant(result: CheckResult, events: Sequence[Event]) -> Iterator[Event]:
-    """Yield the events of the terms and indexes that the module docstring describes, and those always shown."""
-    indexes = set(result.indexes)
+    """Yield the events about the violation's terms and log indexes, the preceding election, and those always shown."""
     terms = set(result.terms)
     latest_terms = {node: max(event.terms) for event in events if event.terms for node in event.who}
     terms.update(latest_terms[node] for node in result.nodes if node in latest_terms)
@@ -183,12 +175,8 @@ def _relevant(result: CheckResult, events: Sequence[Event]) -> Iterator[Event]:
     terms.add(preceding_term)
     for event in events:
         in_term = event.kind in ELECTIONS and not terms.isdisjoint(event.terms)
-        if (
-            event.is_essential
-            or in_term
-            or event.kind in ALWAYS_SHOWN
-            or any(index in event.entries for index in indexes)
-        ):
+        at_index = any(index in event.entries for index in result.indexes)
+        if in_term or at_index or event.is_essential or event.kind in ALWAYS_SHOWN:
             yield event
 
 

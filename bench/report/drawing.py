@@ -13,7 +13,7 @@ from statistics import median
 from typing import NamedTuple
 
 from bench.core.text.phrases import xml_safe
-from bench.report.shapes import Chart, Column, CommitStep, Group, Lane, Mark, Message, Span
+from bench.report.shapes import Chart, Column, CommitStep, Group, Lane, Mark, Span
 
 WIDTH = 1000
 """The width of the plot. It must match chart.js."""
@@ -227,7 +227,7 @@ class _Drawing:
         yield '</g><g class="time">'
         yield from self._shapes()
         yield '</g><g class="words">'
-        yield from self._words()
+        yield from self._all_labels()
         yield "</g>"
 
     def _ticks(self) -> Iterator[str]:
@@ -255,7 +255,7 @@ class _Drawing:
             y = LINE_HEIGHT * row + 2
             yield f'<path class="pin" d="M{self.x(pin.at_s)} {y}V{self.bottom}">{_title(pin.text)}</path>'
 
-    def _words(self) -> Iterator[str]:
+    def _all_labels(self) -> Iterator[str]:
         for row, pin in enumerate(self.chart.pins, 1):
             label = pin.text if len(pin.text) <= MAX_LABEL_CHARS else f"{pin.text[:MAX_LABEL_CHARS]}..."
             span = Span(pin.at_s, pin.at_s, "broken", label=label)
@@ -329,9 +329,11 @@ class _Drawing:
             goes_down = tops[message.source] < tops[message.target]
             from_y = tops[message.source] + (ROLE_BOTTOM if goes_down else ROLE_TOP)
             to_y = tops[message.target] + (ROLE_TOP if goes_down else ROLE_BOTTOM)
-            yield self._message(message, from_y, to_y)
+            line = f"M{self.x(message.sent_s)} {from_y}L{self.x(message.arrived_s)} {to_y}"
+            yield f'<path class="message" d="{line}">{_title(message.text)}</path>'
             heads.append(f"M{self.x(message.arrived_s)} {to_y}h0")
         if heads:
+            self.kinds.add("message")
             yield f'<path class="heads" d="{"".join(heads)}"/>'
         yield "</g>"
 
@@ -344,11 +346,6 @@ class _Drawing:
             median(latencies_s) * WIDTH / MIN_ARROW_WIDTH,
             (self.chart.to_s - self.chart.from_s) * MAX_VISIBLE_MESSAGES / len(self.chart.messages),
         )
-
-    def _message(self, message: Message, from_y: int, to_y: int) -> str:
-        self.kinds.add("message")
-        line = f"M{self.x(message.sent_s)} {from_y}L{self.x(message.arrived_s)} {to_y}"
-        return f'<path class="message" d="{line}">{_title(message.text)}</path>'
 
     # Labels
 

@@ -105,8 +105,8 @@ def as_test(run: StoredRun, file: Path | None = None) -> GeneratedTest:
     found = results.all if results else ()
     violation = first_violation(found)
     if case and violation and isinstance(case.body, Rounds):
-        kept = stored_violation(violation, coverage_of(run.evidence()))
-        return _test_of_finding(case.with_violation(kept), kept, manifest)
+        stored = stored_violation(violation, coverage_of(run.evidence()))
+        return _test_of_finding(case.with_violation(stored), stored, manifest)
     case = interactive.case_of(run)
     about = [f"Recorded interactively on {_system(manifest)}, on {manifest.began:%Y-%m-%d}."]
     if violation:
@@ -176,8 +176,8 @@ def _statements(body: Steps, manifest: Manifest) -> list[str]:
 def _why_it_may_pass(steps: Sequence[Step], results: Sequence[CheckResult]) -> list[str]:
     """Return warnings about problems in the recorded run, such as failed requests, that its test would not catch."""
     warnings = []
-    if doubt := next((result for result in results if result.verdict is Verdict.ERROR), None):
-        warnings.append(f"The test may not repeat this, because its cause is unknown: {doubt.reason}.")
+    if error := next((result for result in results if result.verdict is Verdict.ERROR), None):
+        warnings.append(f"The test may not repeat this, because its cause is unknown: {error.reason}.")
     unserved = [step for step in steps if isinstance(step, Send | Administer) and not step.was_served]
     if unserved:
         warnings.append(f"{counted(len(unserved), 'request')} failed during the recording. {MAY_FAIL}")

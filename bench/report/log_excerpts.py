@@ -61,7 +61,7 @@ def application_excerpts(
     excerpts = {}
     for name in evidence.applications:
         if lines := [line for line in log if line.node == name and line.at_s <= until_s + LATE_OUTPUT_S]:
-            excerpts[f"the last lines of {name}"] = list(map(_shown, lines[-APPLICATION_LINES:]))
+            excerpts[f"the last lines of {name}"] = list(map(_format, lines[-APPLICATION_LINES:]))
     return excerpts
 
 
@@ -116,7 +116,7 @@ def read_log(run: StoredRun) -> Iterator[LogLine]:
             yield line
 
 
-def _shown(line: LogLine) -> str:
+def _format(line: LogLine) -> str:
     return f"{line.at_s:9.4f}  {line.message[:MAX_CHARS]}"
 
 
@@ -147,5 +147,5 @@ def _readable_lines(lines: Iterable[LogLine]) -> list[str]:
     formatted = []
     for line in lines:
         for part in readable(line.message).expandtabs(4).splitlines():
-            formatted.append(_shown(line._replace(message=part)))
+            formatted.append(_format(line._replace(message=part)))
     return formatted
