@@ -54,17 +54,17 @@ def brief(view: RunView, results: Sequence[CheckResult], replay: str, rows: floa
 
     Events and log lines are cut to fit into `rows`. With `math.inf`, nothing is cut.
     """
-    is_whole = math.isinf(rows)
+    is_uncut = math.isinf(rows)
     explanation = _explanation(view, results)
     shown = list(results)
-    if explanation is not None and not is_whole:
+    if explanation is not None and not is_uncut:
         shown = [_with_few_details(result, view, explanation) for result in results]
     system = terminal.system_of(view.run.manifest)
     head = terminal.results(shown, None if view.case else view.evidence, system)
-    head += _case(view, results[0], is_whole=is_whole)
+    head += _case(view, results[0], is_uncut=is_uncut)
     foot = [*terminal.advice(results), *_paths(view, replay)]
     clues = terminal.sections(link_clues(results, view.evidence))
-    clues += terminal.sections(stuck_nodes(results, view.evidence, None if is_whole else MAX_STACKS))
+    clues += terminal.sections(stuck_nodes(results, view.evidence, None if is_uncut else MAX_STACKS))
     spare = max(MIN_EVIDENCE_ROWS, rows - height([*head, *clues, *foot]))
     return [*head, *_evidence(view, results[0], explanation, spare), *clues, *foot]
 
@@ -106,14 +106,14 @@ def _with_few_details(result: CheckResult, view: RunView, explanation: Explanati
     return replace(result, details=tuple(_first(details, MAX_DETAILS)))
 
 
-def _first(lines: list[str], most: int, indent: str = "") -> list[str]:
-    if len(lines) <= most:
+def _first(lines: list[str], limit: int, indent: str = "") -> list[str]:
+    if len(lines) <= limit:
         return lines
-    kept = lines[: most - 1]
+    kept = lines[: limit - 1]
     return [*kept, f"{indent}... {len(lines) - len(kept)} more in the report"]
 
 
-def _case(view: RunView, result: CheckResult, *, is_whole: bool) -> list[str]:
+def _case(view: RunView, result: CheckResult, *, is_uncut: bool) -> list[str]:
     if view.case is None:
         return []
     rounds = list(view.evidence.records(RoundEnded))
@@ -121,7 +121,7 @@ def _case(view: RunView, result: CheckResult, *, is_whole: bool) -> list[str]:
     title, *items = terminal.faults(view.case, round_of(result, rounds) if has_failed else None).splitlines()
     if has_failed and appeared_in_recovery(result, rounds):
         title += "; the violation was detected in the recovery phase, after the last round"
-    return [title, *(items if is_whole else _first(items, MAX_FAULTS, "  "))]
+    return [title, *(items if is_uncut else _first(items, MAX_FAULTS, "  "))]
 
 
 def _paths(view: RunView, replay: str) -> list[str]:
@@ -177,5 +177,5 @@ def events(explanation: Explanation, rows: float = math.inf) -> list[str]:
 
 def _node_logs(view: RunView, result: CheckResult, rows: float) -> list[str]:
     """Return an excerpt of the nodes' logs for about `rows` screen rows, allowing for long lines that wrap."""
-    most = 0 if math.isinf(rows) else min(LINES, max(MIN_LOG_LINES, int(rows) * 2 // 3))
-    return terminal.sections(node_excerpt(view.log, view.evidence, result, most).sections)
+    limit = 0 if math.isinf(rows) else min(LINES, max(MIN_LOG_LINES, int(rows) * 2 // 3))
+    return terminal.sections(node_excerpt(view.log, view.evidence, result, limit).sections)

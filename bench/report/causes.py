@@ -27,8 +27,7 @@ from faults.kinds import Pause
 from faults.links import CLIENT
 from faults.phrases import counted, times
 
-WIDTH = 100
-"""The columns at which an explanation wraps."""
+WRAP_COLUMNS = 100
 MAX_LINES_PER_EVENT = 4
 """A longer event is cut, so that it cannot bury the others."""
 ELECTIONS = (EventKind.CAMPAIGN, EventKind.VOTE, EventKind.ELECTED, EventKind.STEPPED_DOWN)
@@ -66,7 +65,7 @@ class Explanation:
         first = max((position for position, pause_s in enumerate(pauses_s, 1) if pause_s >= long_s), default=0)
         return instants[first], instants[-1]
 
-    def lines(self, width: int = WIDTH) -> list[str]:
+    def lines(self, width: int = WRAP_COLUMNS) -> list[str]:
         """Return the events as wrapped text, with the seconds since the start of the run."""
         wrapper = textwrap.TextWrapper(
             width, subsequent_indent=" " * 10, max_lines=MAX_LINES_PER_EVENT, placeholder=" ..."

@@ -22,7 +22,6 @@ from bench.report.shapes import Chart, Group, Lane, Pin, Span, closest
 MAX_OPERATIONS = 1500
 """The limit for individually drawn operations. Each is an element of the SVG, so a limit keeps the page small."""
 MAX_MESSAGES = 800
-"""The same limit for messages."""
 MARGIN = 0.2
 """The padding on each side of the violation window, as a fraction of its length."""
 MIN_MARGIN_PARTS = 10_000
@@ -48,7 +47,7 @@ def chart_of(
     """Build the chart for the evidence since `from_s`.
 
     `final_burst_s` is the period that led to the first violation.
-    `now_s` is the current time of a run in progress.
+    `now_s` is the current time of a run in progress, and None for a finished run.
     """
     violations = distinct_violations(results)
     pins = [Pin(result.at_s, result.reason) for result in violations if result.at_s is not None]
@@ -112,7 +111,10 @@ def _violation_window(
     from_s: float,
     to_s: float,
 ) -> tuple[float, float] | None:
-    """Return the padded period to zoom to: from the earliest of `invoked_s` to the first pin, else `final_burst_s`."""
+    """Return the (start, end) to zoom to, with a margin, or None without a violation.
+
+    It runs from the first cited operation to the violation. If no operation is cited, it is `final_burst_s`.
+    """
     if not pins:
         return None
     if invoked_s:

@@ -21,8 +21,7 @@ from faults.phrases import counted
 
 MAX_OWN_LANES = 8
 """The limit for cited operations with their own lanes, and that for a scenario's operations."""
-COLUMNS = 160
-"""The number of time buckets for throughput and latency."""
+BUCKETS_PER_LANE = 160
 MAX_NAMES_PER_ROW = 2
 """A row with more clients has no name, because the margin is narrow."""
 MIN_LATENCY_S = 1e-5
@@ -47,13 +46,13 @@ class ClientLanes:
         self.background = [op for op in rest if op.client not in scripted_clients]
         """The remaining operations, in invocation order."""
 
-    def lanes(self, single: Collection[int]) -> Iterator[Lane]:
-        """Yield all lanes. `single` holds the indexes into `background` to draw individually."""
+    def lanes(self, individual: Collection[int]) -> Iterator[Lane]:
+        """Yield all lanes. `individual` holds the indexes into `background` to draw individually."""
         for op, note in self.cited:
             yield from self._own_lane(op, Group.EVIDENCE, note)
         for op in self.scripted:
             yield from self._own_lane(op, Group.SCENARIO)
-        chosen = {id(self.background[index]) for index in single}
+        chosen = {id(self.background[index]) for index in individual}
         for row in _rows(self.background):
             yield Lane(group=Group.CLIENTS, name=_row_label(row), spans=tuple(self._bars(row, chosen)))
         yield from self._charts()
@@ -88,7 +87,7 @@ class ClientLanes:
 
     def _charts(self) -> Iterator[Lane]:
         since_s = self._from_s
-        bucket_s = (self._to_s - self._from_s) / COLUMNS
+        bucket_s = (self._to_s - self._from_s) / BUCKETS_PER_LANE
         latencies: dict[int, list[float]] = defaultdict(list)
         for op in self._evidence.history:
             if op.outcome is Outcome.OK and since_s <= op.completed_s < self._to_s:

@@ -24,8 +24,7 @@ STACK_LINES = 24
 LINES_BEFORE_PANIC = 3
 PANIC_WINDOW_S = 5
 """A panic explains a crash only if it comes within this time of the process's last line."""
-MAX_CHARS = 200
-"""The length to which a line is cut."""
+MAX_LINE_CHARS = 200
 LIVE_LINE = re.compile(r"(?P<node>\S+) +(?P<at_s>\d+\.\d{4}) (?=[A-Z]+ )(?:INFO +log: ?)?(?P<text>.*)")
 SIMULATED_LINE = re.compile(r" *(?P<at_s>\d+\.\d{4})  (?P<node>\S+) +(?P<text>.*)")
 FRAME = re.compile(r"\s+at ")
@@ -65,23 +64,23 @@ def application_excerpts(
     return excerpts
 
 
-def node_excerpt(log: Sequence[LogLine], evidence: Evidence, result: CheckResult | None, most: int = 0) -> Excerpt:
+def node_excerpt(log: Sequence[LogLine], evidence: Evidence, result: CheckResult | None, limit: int = 0) -> Excerpt:
     """Return a crashed node's panic, or else the kinds of log lines that first appeared after the suspected fault.
 
-    `most` limits the number of lines; 0 uses the default limit.
+    `limit` is the maximum number of lines; 0 selects the default.
     """
     until_s = _end_s(evidence, result)
     nodes = {start.node for start in evidence.records(Started)}
     if result and result.verdict is Verdict.CRASH and nodes.intersection(result.nodes[:1]):
         own = _lines_of_process(log, result.nodes[0], until_s, evidence)
         heading = f"the log of {result.nodes[0]} at its crash"
-        return Excerpt({heading: _around_panic(own, most or STACK_LINES)} if own else {})
+        return Excerpt({heading: _around_panic(own, limit or STACK_LINES)} if own else {})
     fault_s = suspected_fault_s(evidence, result, until_s)
     read_until_s = until_s + LATE_OUTPUT_S if until_s < evidence.end_s else until_s
     ranked = new_lines((line for line in log if line.node in nodes and line.at_s <= read_until_s), evidence, fault_s)
     if not ranked:
         return Excerpt({})
-    shown = sorted(ranked[: most or LINES], key=lambda new: new.line.at_s)
+    shown = sorted(ranked[: limit or LINES], key=lambda new: new.line.at_s)
     heading = "distinct log lines" if fault_s is None else f"new log lines since the fault at {fault_s:.4f}"
     if len(shown) < len(ranked):
         heading += f" (the {len(shown)} most severe of {len(ranked)})"
@@ -90,7 +89,7 @@ def node_excerpt(log: Sequence[LogLine], evidence: Evidence, result: CheckResult
 
 def _with_count(new: NewLine) -> str:
     message = TIMESTAMP.sub("", readable(new.line.message).partition("\n")[0], count=1)
-    message = without_middle(" ".join(message.split()), MAX_CHARS)
+    message = without_middle(" ".join(message.split()), MAX_LINE_CHARS)
     text = f"{new.line.at_s:9.4f}  {', '.join(dict.fromkeys(new.nodes))}: {message}"
     if len(new.nodes) > 1:
         text += f" ({len(new.nodes)} like this)"
@@ -117,7 +116,7 @@ def read_log(run: StoredRun) -> Iterator[LogLine]:
 
 
 def _format(line: LogLine) -> str:
-    return f"{line.at_s:9.4f}  {line.message[:MAX_CHARS]}"
+    return f"{line.at_s:9.4f}  {line.message[:MAX_LINE_CHARS]}"
 
 
 def _around_panic(lines: list[LogLine], count: int) -> list[str]:

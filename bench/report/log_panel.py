@@ -17,8 +17,7 @@ MAX_LINES = 40_000
 MAX_CHARS = 6_000_000
 """The same limit for their text."""
 MAX_LINE_CHARS = 2000
-BUCKETS = 500
-"""The number of time buckets in a lane."""
+BUCKETS_PER_LANE = 500
 FULL_BUCKET = 20
 """The number of lines at which a column reaches its full height."""
 
@@ -41,7 +40,7 @@ class LogPanel(NamedTuple):
 
 def log_lanes(log: Sequence[LogLine], sources: Sequence[str], to_s: float) -> Iterator[Lane]:
     """Yield a chart lane for each node or application in `sources` that logged: a histogram of lines over time."""
-    width_s = to_s / BUCKETS
+    width_s = to_s / BUCKETS_PER_LANE
     counts = Counter((line.node, int(line.at_s / width_s)) for line in log if 0 <= line.at_s < to_s)
     for source in sources:
         columns = []

@@ -22,7 +22,7 @@ JSON_MESSAGE = re.compile(r'"@?(?:level|msg|message|err|error)": ?"([^"\\]*(?:\\
 STACK_FRAME = re.compile(r"\t|\s\s+[a-zF]|Traceback |goroutine \d+ |created by |\S+\((\W*0x.*|\.\.\.)?\)$")
 """The lines of a stack trace in Java, Node.js, Python or Go, except for its error."""
 ERROR = re.compile(r"(?i)fatal|erro|\berr\b|exception")
-TROUBLE = re.compile(
+WARNING = re.compile(
     r"(?i)warn|fail(?!over)|cannot|can t|could ?n|unable|invalid|unexpected|mismatch|missing|reject|giving up"
     r"|truncat|discard|roll(ing )?back"
 )
@@ -37,13 +37,13 @@ class NewLine(NamedTuple):
     """The node of each line with that pattern."""
     is_repeat: bool
     """Whether the pattern has also followed a fault of an earlier round."""
-    weight: int
+    severity: int
 
 
 def suspected_fault_s(evidence: Evidence, result: CheckResult | None, until_s: float) -> float | None:
     """Return the start of the earliest fault that may have caused `result`, or None if no fault began by `until_s`.
 
-    In a run with rounds, faults that ended before `causes_since_s` or the unfinished round count only if all did.
+    In a run with rounds, the faults of rounds before the failing one are ignored, unless there are no others.
     """
     periods = [period for period in fault_periods(evidence.timeline) if period.since_s <= until_s]
     rounds = list(evidence.records(RoundEnded))
@@ -75,11 +75,11 @@ def new_lines(log: Iterable[LogLine], evidence: Evidence, fault_s: float | None)
         if not later or lines[0].at_s < healthy_until_s:
             continue
         is_repeat = len(later) < len(lines)
-        weight = _weight(later[0].message, pattern) - 2 * is_repeat
-        if weight >= 0:
-            found.append(NewLine(later[0], [line.node for line in later], is_repeat, weight))
+        severity = _severity(later[0].message, pattern) - 2 * is_repeat
+        if severity >= 0:
+            found.append(NewLine(later[0], [line.node for line in later], is_repeat, severity))
     found.sort(key=lambda new: new.line.at_s, reverse=fault_s is None)
-    return sorted(found, key=lambda new: -new.weight)
+    return sorted(found, key=lambda new: -new.severity)
 
 
 def _pattern(message: str) -> str:
@@ -93,11 +93,11 @@ def _pattern(message: str) -> str:
     return " ".join(WORD.findall(text))
 
 
-def _weight(message: str, pattern: str) -> int:
+def _severity(message: str, pattern: str) -> int:
     """Return 4 for a panic or a disk error, 3 for an error, 2 for a warning, 1 for a network error, and else 0."""
     if LogPatterns().search(message):
         return 4
-    if not ERROR.search(pattern) and not TROUBLE.search(pattern):
+    if not ERROR.search(pattern) and not WARNING.search(pattern):
         return 0
     if UNREACHABLE.search(pattern):
         return 1

@@ -91,7 +91,7 @@ def page(view: RunView) -> str:
     # A simulated node logs only its events, which the explanation has.
     excerpt = node_excerpt(view.log if manifest.backend == "live" else (), view.evidence, first)
     output = application_excerpts(view.log, view.evidence, first) if view.with_applications else {}
-    stacks = stuck_nodes(failures, view.evidence, most=None)
+    stacks = stuck_nodes(failures, view.evidence, limit=None)
     bug = BUGS.get(manifest.plan.seeded_bug or "")
     # The case is embedded, so that the page alone is enough to reproduce the run.
     attached = Path(f"{manifest.name}.json") if view.case and not view.case.applications else None

@@ -12,7 +12,7 @@ from faults.phrases import listed
 
 MAX_STACKS = 5
 """The stacks that fit on a screen beside a result."""
-CROWD = 3
+PILE_UP_FACTOR = 3
 """A stack is unusual if its thread count exceeds a healthy node's by more than this factor."""
 EVENT_LOOP = re.compile(r"(?i)(_forever|run_until_complete|\bselect|poll|epoll_p?wait|\baccept(4|TCP)?|Queue\.take)$")
 """The functions in which a thread waits for work."""
@@ -24,9 +24,9 @@ Place = tuple[tuple[str, ...], str]
 
 
 def stuck_nodes(
-    results: Iterable[CheckResult], evidence: Evidence, most: int | None = MAX_STACKS
+    results: Iterable[CheckResult], evidence: Evidence, limit: int | None = MAX_STACKS
 ) -> dict[str, list[str]]:
-    """Return {heading: lines} with up to `most` unusual thread stacks, for the first result that has stack dumps."""
+    """Return {heading: lines} with up to `limit` unusual thread stacks, for the first result that has stack dumps."""
     for result in results:
         if dumps := _dumps_of(result, evidence):
             heading = f"threads at {dumps[0].at_s:.4f} that a healthy node does not have"
@@ -34,7 +34,7 @@ def stuck_nodes(
                 heading = f"threads at {dumps[0].at_s:.4f}, with no healthy node to compare"
             if dumps[0].file:
                 heading += f" (all are in files such as {dumps[0].file})"
-            return {heading: stack_lines(dumps, evidence.records(StacksDumped), most)}
+            return {heading: stack_lines(dumps, evidence.records(StacksDumped), limit)}
     return {}
 
 
@@ -55,8 +55,8 @@ def _dumps_of(result: CheckResult, evidence: Evidence) -> list[StacksDumped]:
     return sorted(first.values(), key=lambda dumped: (not dumped.file, dumped.node))
 
 
-def stack_lines(dumps: Sequence[StacksDumped], earlier: Iterable[StacksDumped], most: int | None) -> list[str]:
-    """Format up to `most` distinct stacks from `dumps` that look stuck, each with the nodes that have it.
+def stack_lines(dumps: Sequence[StacksDumped], earlier: Iterable[StacksDumped], limit: int | None) -> list[str]:
+    """Format up to `limit` distinct stacks from `dumps` that look stuck, each with the nodes that have it.
 
     The dumps of healthy nodes in `earlier` are the baseline for comparison.
     """
@@ -71,14 +71,14 @@ def stack_lines(dumps: Sequence[StacksDumped], earlier: Iterable[StacksDumped], 
                 idle.add(stack.frames[0])
             else:
                 counts[stack.frames, stack.inside][dumped.node] = stack.count
-    places = _by_interest(counts)
-    lines = [line for place in places[:most] for line in _describe(place, counts[place])]
-    if most is not None and len(places) > most:
-        lines.append(f"... {len(places) - most} more in the report")
+    places = _by_relevance(counts)
+    lines = [line for place in places[:limit] for line in _describe(place, counts[place])]
+    if limit is not None and len(places) > limit:
+        lines.append(f"... {len(places) - limit} more in the report")
     lines += _missing_threads(dumps, healthy_dumps)
     if not lines and any(dumped.file and not dumped.problem for dumped in dumps):
         lines.append("no thread is stuck: each waits for work, or is where a healthy node has one too")
-    if idle and most is None:
+    if idle and limit is None:
         lines.append(f"waiting for work: {', '.join(sorted(idle))}")
     for problem in dict.fromkeys(dumped.problem for dumped in dumps if dumped.problem):
         affected = [dumped for dumped in dumps if dumped.problem == problem]
@@ -90,7 +90,7 @@ def stack_lines(dumps: Sequence[StacksDumped], earlier: Iterable[StacksDumped], 
 def _is_usual(stack: Stack, at_s: float, healthy: Iterable[StacksDumped]) -> bool:
     """Return whether some healthy node's dump has the same stack, with a comparable or larger thread count."""
     for dumped in healthy:
-        factor = CROWD if dumped.at_s <= at_s else 1  # Just after a recovery, some threads are still stuck.
+        factor = PILE_UP_FACTOR if dumped.at_s <= at_s else 1  # Just after a recovery, some threads are still stuck.
         alike = (other for other in dumped.stacks if (other.frames, other.inside) == (stack.frames, stack.inside))
         if any(stack.count <= factor * other.count for other in alike):
             return True
@@ -98,7 +98,7 @@ def _is_usual(stack: Stack, at_s: float, healthy: Iterable[StacksDumped]) -> boo
 
 
 def _is_idle(stack: Stack, dumps: Sequence[StacksDumped]) -> bool:
-    """Return whether the stack is an idle event loop, with at most `CROWD` threads or identical in all `dumps`.
+    """Return whether the stack is an idle event loop: one with few threads, or a pool that is the same on all nodes.
 
     Healthy dumps cannot rule these out: a run may have none, and they never include a Raft candidate's loop.
     """
@@ -106,7 +106,7 @@ def _is_idle(stack: Stack, dumps: Sequence[StacksDumped]) -> bool:
     is_go_loop = GO_LOOP.match(stack.inside) and len(stack.frames) < OWN_FRAMES
     is_loop = is_asyncio or is_go_loop or EVENT_LOOP.search(stack.inside or _function(stack.frames[0]))
     is_pool = len(dumps) > 1 and all(stack in dumped.stacks for dumped in dumps)
-    return bool(is_loop) and (stack.count <= CROWD or is_pool)
+    return bool(is_loop) and (stack.count <= PILE_UP_FACTOR or is_pool)
 
 
 def _missing_threads(dumps: Sequence[StacksDumped], healthy: Sequence[StacksDumped]) -> Iterator[str]:
@@ -128,7 +128,7 @@ def _functions(stacks: Iterable[Stack]) -> set[str]:
     return {_function(frame) for stack in stacks for frame in stack.frames}
 
 
-def _by_interest(counts: dict[Place, dict[str, int]]) -> list[Place]:
+def _by_relevance(counts: dict[Place, dict[str, int]]) -> list[Place]:
     """Sort stacks for display: the stack with the most threads, then one per innermost function, then the rest.
 
     A large group of threads is usually blocked by a single other thread, such as the holder of a lock.

@@ -41,7 +41,6 @@ from faults.phrases import listed, times
 MAX_TIMELINE_LINES = 60
 """A longer timeline is cut to its first HEAD_LINES lines and its end."""
 HEAD_LINES = 10
-"""The lines from the start of a timeline that remain when it is cut."""
 
 
 def explain(run: StoredRun, *, whole: bool = False) -> str:
