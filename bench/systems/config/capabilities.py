@@ -5,7 +5,6 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
 from bench.core.capabilities import NEEDS_INTERCEPTOR, STOPS
-from bench.systems.config.http import templates_of
 from bench.systems.config.schema import SystemConfig
 from bench.systems.protocol import MissingCapability
 from bench.workloads import FUNCTIONS
@@ -73,7 +72,7 @@ def _request(name: str) -> Requirement:
     change = f"add {table}a function {name} in a client file"
 
     def is_met(definition: CapabilitySource) -> bool:
-        return name in templates_of(definition.config) or name in definition.functions
+        return name in definition.config.http_requests or name in definition.functions
 
     return Requirement((name,), f"the system config does not cover {name}; {change}", is_met, change)
 

@@ -15,7 +15,6 @@ from bench.core.case import Plan, Timings
 from bench.core.workload import Workload
 from bench.systems.config.capabilities import find_obstacle
 from bench.systems.config.functions import ClientFile
-from bench.systems.config.http import templates_of
 from bench.systems.config.node import search_path
 from bench.systems.config.releases import Release
 from bench.systems.config.schema import ACTIONS, GUARANTEES, NodeAction, SystemConfig, decode_inline, locate, read
@@ -109,7 +108,7 @@ class Definition(SystemDefinition):
         These are `connect`, those that actions call, and those missing from the best-matching built-in workload.
         """
         required = ["connect"]
-        served = {*client.functions, *templates_of(self.config)}
+        served = {*client.functions, *self.config.http_requests}
         has_views = not {*client.functions, *self.config.actions}.isdisjoint(QUERIES)
         is_without_data = has_views and served.isdisjoint(FUNCTIONS)
         if not client.workload and not is_without_data:

@@ -14,7 +14,6 @@ from typing import NamedTuple
 import psutil
 
 from bench.systems.config.definition import Definition
-from bench.systems.config.http import templates_of
 from bench.systems.config.node import ConfiguredNode
 from bench.systems.config.tls import HANDSHAKE_ERROR, Tls, TlsFileError, lacks_source_address
 from faults import stalls
@@ -122,7 +121,7 @@ class Diagnosis:
         config = node.config
         client_port = config.first_port_for("clients")
         has_clients = node.name not in config.without_clients
-        if client_port in silent and has_clients and (config.client or templates_of(config)):
+        if client_port in silent and has_clients and (config.client or config.http_requests):
             yield client_port
         if not node.has_started():
             yield from (name for name, address in silent.items() if str(address) in node.started_sign)

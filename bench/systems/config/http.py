@@ -37,23 +37,11 @@ FIELD_OF_ITEM = re.compile(r'(?P<item>.*\[\d+\])\."?\w+"?')
 """A path such as ``kvs[0].value``. If the item exists, so does the key: many servers omit an empty value."""
 
 
-def templates_of(config: SystemConfig) -> dict[str, RequestSpec]:
-    """Return the HTTP request templates that the config has among "get", "put" and "cas", by that name."""
-    templates = {"get": config.get, "put": config.put, "cas": config.cas}
-    return {function: template for function, template in templates.items() if template}
-
-
-def find_template(config: SystemConfig, request: Request) -> RequestSpec:
-    """Return the request's template. Raises UnsupportedError if there is none."""
-    template = templates_of(config).get(request.function)
-    if template is None:
-        raise UnsupportedError(f"the system config has no template for {request}")
-    return template
-
-
 def build_request(config: SystemConfig, request: Request) -> HttpRequest:
     """Build the HTTP request from its template. Raises UnsupportedError if the config has none for it."""
-    template = find_template(config, request)
+    template = config.http_requests.get(request.function)
+    if template is None:
+        raise UnsupportedError(f"the system config has no template for {request}")
     texts: dict[str, object] = {"key": getattr(request, "key", ""), "value": getattr(request, "value", "")}
     fields = texts | {f"{name}:base64": b64encode(str(text).encode()).decode() for name, text in texts.items()}
     fields["expected"] = getattr(request, "expected_index", 0)
@@ -78,7 +66,7 @@ def curl_command(config: SystemConfig, address: Address, request: Request, tls_o
 
 
 def parse_response(config: SystemConfig, request: Request, status: int, content: bytes) -> Response:
-    template = find_template(config, request)
+    template = config.http_requests[request.function]
     if isinstance(template, GetRequest) and status in template.absent:
         return Response(Outcome.OK)
     if isinstance(template, CasRequest) and status in template.mismatch:
@@ -179,7 +167,7 @@ class ConfiguredConnection(HttpConnection):
 
     def describe_last(self, request: Request, response: Response) -> tuple[str, str]:
         """Return one line each for the last request and its `response`: the HTTP messages, or the function's call."""
-        if request.function not in templates_of(self._config):
+        if request.function not in self._config.http_requests:
             arguments = ", ".join(f"{argument!r:.{QUOTED_BODY_BYTES}}" for argument in request.client_arguments())
             result = response.reason or f"{response.result!r:.{QUOTED_BODY_BYTES}}"
             return f"{request.function}(db, {arguments})", result
@@ -194,7 +182,7 @@ class ConfiguredConnection(HttpConnection):
         self._last_response = None
         if isinstance(request, AdminRequest):
             return self._act(request)
-        if self._functions is not None and request.function not in templates_of(self._config):
+        if self._functions is not None and request.function not in self._config.http_requests:
             return self._functions.call(request)
         response = super().call(request)
         if response.result == "" and not self.last_body and not self._has_length:

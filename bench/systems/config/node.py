@@ -16,7 +16,7 @@ from typing import Any
 
 from bench.core.operations import Outcome
 from bench.systems.config.functions import CallError, ClientFile, FunctionConnection
-from bench.systems.config.http import REDIRECTIONS, SUCCESSFUL, templates_of
+from bench.systems.config.http import REDIRECTIONS, SUCCESSFUL
 from bench.systems.config.queries import Queries
 from bench.systems.config.schema import LeaderAction, NodeAction, SystemConfig, as_list
 from bench.systems.config.templates import fields_in, fill, fill_command, fill_table
@@ -305,7 +305,7 @@ class ConfiguredNode(ProgramProcess):
         paths = []
         if self.name not in config.without_clients:
             paths += [action.path for action in config.actions.values() if action.path]
-            paths += ["/" for _ in templates_of(config)]
+            paths += ["/" for _ in config.http_requests]
         urls = [*map(self._url, paths), self.started_sign]
         for origin in dict.fromkeys(match[0] for match in map(URL.match, urls) if match):
             with contextlib.suppress(UserError, OSError):  # The URL may be that of an action's target.

@@ -16,7 +16,7 @@ from bench.core.timeline import ViewsPolled
 from bench.core.workload import Workload
 from bench.systems.config.definition import Definition
 from bench.systems.config.functions import CallError, ClientFile, FunctionConnection
-from bench.systems.config.http import ConfiguredConnection, templates_of, wrong_path
+from bench.systems.config.http import ConfiguredConnection, wrong_path
 from bench.systems.config.node import ConfiguredNode, Fields
 from bench.systems.config.schema import GetRequest
 from bench.systems.protocol import Connection, NodePlan
@@ -92,7 +92,7 @@ def _why_reads_fail(definition: Definition, client: Connection, workload: Worklo
 
 def _check_paths(definition: Definition, function: str, response: Response, body: bytes) -> None:
     """Raise UserError if the response shows that a JSON path is wrong. A value that is missing may only be late."""
-    template = templates_of(definition.config).get(function)
+    template = definition.config.http_requests.get(function)
     if isinstance(template, GetRequest) and response.result != PROBE_TEXT:
         written = PROBE_TEXT.encode()
         if re.search(rb"\b(%s|%s)\b" % (written, b64encode(written)), body):

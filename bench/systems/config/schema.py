@@ -489,6 +489,12 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
         return shlex.split(self.commands[0])[0]
 
     @property
+    def http_requests(self) -> dict[str, RequestSpec]:
+        """The tables `[put]`, `[get]` and `[cas]` by name, without those that the config omits."""
+        tables = {"put": self.put, "get": self.get, "cas": self.cas}
+        return {name: table for name, table in tables.items() if table}
+
+    @property
     def actions(self) -> dict[str, NodeAction]:
         values = {name: getattr(self, name) for name in ACTIONS}
         tables = {name: value for name, value in values.items() if isinstance(value, NodeAction)}
@@ -616,9 +622,7 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
                 yield location, str(error)
 
     def _path_problems(self) -> Iterator[tuple[str, str]]:
-        for name, table in {"put": self.put, "get": self.get, "cas": self.cas, **self.actions}.items():
-            if table is None:
-                continue
+        for name, table in (self.http_requests | self.actions).items():
             for path in table.paths.values():
                 try:
                     jmespath.compile(to_jmespath(path))

@@ -26,7 +26,7 @@ from bench.systems.config import helpers, probes
 from bench.systems.config.definition import Definition
 from bench.systems.config.diagnosis import Diagnosis
 from bench.systems.config.functions import CallError, FunctionConnection
-from bench.systems.config.http import ConfiguredConnection, curl_command, templates_of
+from bench.systems.config.http import ConfiguredConnection, curl_command
 from bench.systems.config.node import (
     ConfiguredNode,
     Fields,
@@ -364,7 +364,7 @@ class ConfiguredSystem(System):
             running.close_idle_connections()
 
     def examples(self, node: NodePlan) -> Sequence[str]:
-        templates = templates_of(self._config)
+        templates = self._config.http_requests
         tls = self._tls(node)
         tls_options = tls.curl_options(node.listen, node.external.host) if tls and templates else []
         commands = [

@@ -20,7 +20,7 @@ from bench.core.operations import Access, Invoke, Outcome, Request, Response
 from bench.core.steps import Send, Step
 from bench.core.text.phrases import short
 from bench.core.verdict import Anomaly, CheckResult, Verdict
-from bench.systems.config.http import ConfiguredConnection, templates_of
+from bench.systems.config.http import ConfiguredConnection
 from bench.systems.config.schema import MIN_VALUE_BYTES
 from bench.systems.config.system import ConfiguredSystem
 from bench.workloads.key_value.requests import Cas, Freshness, Get, Put
@@ -324,7 +324,7 @@ class KeyProbe:
     # Advice
 
     def _is_http(self, function: str) -> bool:
-        return function in templates_of(self._definition.config)
+        return function in self._definition.config.http_requests
 
     def _at(self, function: str, advice: str) -> str:
         return self._definition.at_action(function, advice)
