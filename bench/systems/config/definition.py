@@ -13,12 +13,18 @@ from msgspec.structs import asdict, replace
 
 from bench.core.case import Plan, Timings
 from bench.core.workload import Workload
+from bench.systems.config import schema
 from bench.systems.config.capabilities import find_obstacle
 from bench.systems.config.functions import ClientFile
-from bench.systems.config.node import search_path
-from bench.systems.config.releases import Release
-from bench.systems.config.schema import ACTIONS, GUARANTEES, NodeAction, SystemConfig, decode_inline, locate, read
-from bench.systems.config.status import NUMBERS, QUERIES
+from bench.systems.config.releases import Release, search_path
+from bench.systems.config.schema import (
+    ACTIONS,
+    GUARANTEES,
+    NUMBERS,
+    QUERIES,
+    NodeAction,
+    SystemConfig,
+)
 from bench.systems.config.templates import fields_in, fill, settings_fields
 from bench.systems.files import with_mentioned
 from bench.systems.protocol import MissingCapability, SystemDefinition
@@ -292,7 +298,7 @@ class Definition(SystemDefinition):
         """Return `problem` prefixed with the file and line of `key`, or unchanged for a system from `--command`."""
         if not self._source.is_file():
             return problem
-        position = locate(self._source, f"at {key}: {problem}")
+        position = schema.locate(self._source, f"at {key}: {problem}")
         return f"{position}: {problem}"
 
     def error_at(self, key: str, problem: str) -> UserError:
@@ -310,12 +316,12 @@ class Definition(SystemDefinition):
 
 def from_file(name: str, file: Path, variants: Sequence[str]) -> Definition:
     """Load the system in a TOML file. `variants` are the words after "@" in `name`. Raises UserError if invalid."""
-    return Definition(name, read(file), file, variants)
+    return Definition(name, schema.read(file), file, variants)
 
 
 def from_command(name: str, options: str) -> Definition:
     """Load the system whose `options` are the JSON from `SystemSpec.of_command`. Raises UserError if invalid."""
-    config = decode_inline(options)
+    config = schema.decode_inline(options)
     return Definition(name, config, Path(config.folder))
 
 

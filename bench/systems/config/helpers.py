@@ -3,9 +3,10 @@
 import contextlib
 import os
 from collections.abc import Callable, Iterator
-from pathlib import Path
 
-from bench.systems.config.node import Fields, find_program, search_path
+from bench.systems.config.definition import Definition
+from bench.systems.config.node import node_fields
+from bench.systems.config.releases import build_argv, search_path
 from bench.systems.config.templates import fill_command
 from bench.systems.protocol import NodePlan
 from faults import stalls
@@ -19,23 +20,22 @@ POLL_S = 0.02
 
 
 @contextlib.contextmanager
-def running(
-    commands: tuple[str, ...], folder: Path, node: NodePlan, fields: Fields, where: str
-) -> Iterator[Callable[[], list[str]]]:
-    """Run the helper `commands` in `folder` during the block, which begins once `node.helper_ports` all listen.
+def running(definition: Definition, node: NodePlan) -> Iterator[Callable[[], list[str]]]:
+    """Run the system's helper programs during the block, which begins once `node.helper_ports` all listen.
 
-    The block's value is a function that describes each helper that has exited. Raises UserError, prefixed by `where`,
-    if a helper exits or does not listen in time.
+    Yields a function that describes each helper that has exited. Raises UserError if a helper does not start in time.
     """
+    fields = definition.release.fields | node_fields(node, {node.name: node})
+    where = definition.at("helpers", "a helper")
     node.shared.mkdir(parents=True, exist_ok=True)
     env = {**os.environ, "PATH": search_path(fields)}
     log = node.shared / "helpers.log"
     with contextlib.ExitStack() as stops:
         helpers = []
-        for command in commands:
-            program, *arguments = fill_command(command, fields)
-            argv = [find_program(program, folder, fields), *arguments]
-            process = launch_program(argv, env=env, output=log, name="helper", folder=folder)
+        for command in definition.config.helpers:
+            program, *_ = fill_command(command, fields)
+            argv = build_argv(command, definition.folder, fields)
+            process = launch_program(argv, env=env, output=log, name="helper", folder=definition.folder)
             stops.callback(process.kill)
             helpers.append((program, process))
 

@@ -6,20 +6,20 @@ import logging
 import os
 import queue
 import re
-import shutil
 import socket
-import sys
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from bench.core.operations import Outcome
-from bench.systems.config.functions import CallError, ClientFile, FunctionConnection
+from bench.systems.config.definition import Definition
+from bench.systems.config.functions import CallError, FunctionConnection
 from bench.systems.config.http import REDIRECTIONS, SUCCESSFUL
 from bench.systems.config.queries import Queries
+from bench.systems.config.releases import build_argv, search_path
 from bench.systems.config.schema import LeaderAction, NodeAction, SystemConfig, as_list
-from bench.systems.config.templates import fields_in, fill, fill_command, fill_table
+from bench.systems.config.templates import Fields, fields_in, fill, fill_table
 from bench.systems.config.tls import HandshakeErrors, Tls, address_of, request_url
 from bench.systems.direct_traffic import DirectTraffic
 from bench.systems.program import MAX_LINE_CHARS, ProgramProcess
@@ -42,8 +42,6 @@ ADDRESS = re.compile(r"[\w.-]+:\d+")
 LOCAL_URL = re.compile(r"http://(?P<address>127[.\d]+:\d+)(?P<path>/[^#]*)")
 URL = re.compile(r"https?://[^/?]+")
 """A URL up to its path."""
-
-Fields = Mapping[str, str]
 
 
 def node_fields(node: NodePlan, peers: Mapping[str, NodePlan]) -> dict[str, str]:
@@ -85,23 +83,6 @@ def template_fields(
     return fields
 
 
-def search_path(fields: Fields) -> str:
-    """Return a node's PATH: the release's folder, the bench's PATH, and then the bench's virtual environment."""
-    return os.pathsep.join((fields["release"], *os.get_exec_path(), str(Path(sys.executable).parent)))
-
-
-def find_program(program: str, folder: Path, fields: Fields) -> str:
-    """Find `program` in `folder` if it has a slash, or else on `search_path`. Return its path, or raise UserError."""
-    is_path = "/" in program
-    executable = shutil.which(folder / program if is_path else program, path=search_path(fields))
-    if executable is not None:
-        return str(Path(executable).absolute())
-    if not is_path:
-        raise UserError(f"there is no program {program} on PATH")
-    problem = "is not executable" if (folder / program).exists() else "is not there"
-    raise UserError(f"{folder / program} {problem}")
-
-
 def follow_version(file: Path, old: str, new: str) -> None:
     """Update a node's config file after a version change, keeping the program's own edits if possible.
 
@@ -134,28 +115,27 @@ class PrepareError(UserError):
 
 
 class ConfiguredNode(ProgramProcess):
-    """One run of a node's process, which the constructor starts. Its system config is in `folder`.
+    """One run of a node's process, which the constructor starts. `config` has the overrides of the node's role.
 
     Raises UserError if a program is missing, or if a `prepare` command fails or exceeds `prepare_timeout_s`.
     """
 
     def __init__(
         self,
+        definition: Definition,
         config: SystemConfig,
-        folder: Path,
-        client: ClientFile | None,
         plan: NodePlan,
         fields: Fields,
         stream: logging.Handler,
         traffic: DirectTraffic,
         prepare_timeout_s: float,
     ) -> None:
+        folder = definition.folder
+        self._definition = definition
         self.config = config
         self.tls = None if config.tls is None else Tls.of(config.tls, folder, fields)
         self.handshake_errors = HandshakeErrors()
         self._traffic = traffic
-        self._folder = folder
-        self._client = client
         self.plan = plan
         self._fields = fields
         self._session = ThreadLocalSession()
@@ -175,7 +155,7 @@ class ConfiguredNode(ProgramProcess):
         """The client-side error of the last status query, if any."""
         env = {name: fill(value, fields) for name, value in config.env.items()}
         self._env = {**os.environ, "PATH": search_path(fields), **env}
-        commands = [self._argv(command, fields) for command in config.commands]
+        commands = [build_argv(command, folder, fields) for command in config.commands]
         argv = commands[0] if len(commands) == 1 else launcher.command_for(commands)
         is_new = not plan.data.exists()
         for needed in plan.data, plan.shared:
@@ -196,10 +176,6 @@ class ConfiguredNode(ProgramProcess):
             on_line=self._scan_line,
             log_files=logs,
         )
-
-    def _argv(self, command: str, fields: Fields) -> list[str]:
-        program, *arguments = fill_command(command, fields)
-        return [find_program(program, self._folder, fields), *arguments]
 
     def _prepare(self, timeout_s: float) -> None:
         for command in as_list(self.config.prepare):
@@ -237,8 +213,8 @@ class ConfiguredNode(ProgramProcess):
 
     def _connect(self, timeout_s: float) -> FunctionConnection:
         """Return a connection that bypasses the links."""
-        assert self._client is not None
-        return FunctionConnection(self._client, self.plan.listen, self._fields, timeout_s)
+        assert self._definition.client is not None
+        return FunctionConnection(self._definition.client, self.plan.listen, self._fields, timeout_s)
 
     def invoke(self, function: str, arguments: Sequence[object] = (), timeout_s: float | None = None) -> Any:
         """Return a client function's result on this node, bypassing the proxies. Times out and raises as `perform`."""
@@ -259,9 +235,9 @@ class ConfiguredNode(ProgramProcess):
             self._idle.put(connection)
 
     def _run(self, command: str, fields: Fields, timeout_s: float) -> bytes:
-        argv = self._argv(command, fields)
+        argv = build_argv(command, self._definition.folder, fields)
         try:
-            done = run_program(argv, env=self._env, folder=self._folder, timeout_s=timeout_s)
+            done = run_program(argv, env=self._env, folder=self._definition.folder, timeout_s=timeout_s)
         except OSError as error:
             raise CallError(str(error)) from error
         if done.returncode:
@@ -336,23 +312,29 @@ class ConfiguredNode(ProgramProcess):
                 self._has_started = True
         return self._has_started
 
-    def begin_after_start(self, action: NodeAction, timeout_s: float) -> None:
-        """Once the node has started, retry the action in a thread. `why_unfinished` becomes "" when it succeeds."""
+    def is_ready(self) -> bool:
+        return self.has_started() and not self.why_unfinished
+
+    def begin_started_action(self, timeout_s: float) -> None:
+        """Retry the config's action `started`, if any, in a thread. The node is not ready until the action succeeds."""
 
         def repeat() -> None:
             while self.why_unfinished and self.process.alive:
                 try:
                     if self.has_started():
-                        self.perform(action, timeout_s)
+                        self.perform(self._definition.actions["started"], timeout_s)
                         self.why_unfinished = ""
                 except (CallError, UserError) as error:
                     self.why_unfinished = f"{error}, in the action `started`"
                 time.sleep(RETRY_S)
 
-        self.why_unfinished = "the action `started` has not returned"
-        threading.Thread(target=repeat, name=f"started-{self.name}", daemon=True).start()
+        if "started" in self._definition.actions:
+            self.why_unfinished = "the action `started` has not returned"
+            threading.Thread(target=repeat, name=f"started-{self.name}", daemon=True).start()
 
     def why_not_ready(self) -> str:
+        if self.why_unfinished and self.has_started():
+            return self._definition.at_action("started", self.why_unfinished)
         if self._has_started:
             return self.last_query
         if not self._is_polled:

@@ -17,8 +17,9 @@ from bench.core.workload import Workload
 from bench.systems.config.definition import Definition
 from bench.systems.config.functions import CallError, ClientFile, FunctionConnection
 from bench.systems.config.http import ConfiguredConnection, wrong_path
-from bench.systems.config.node import ConfiguredNode, Fields
+from bench.systems.config.node import ConfiguredNode
 from bench.systems.config.schema import GetRequest
+from bench.systems.config.templates import Fields
 from bench.systems.protocol import Connection, NodePlan
 from faults.errors import UserError
 

@@ -10,9 +10,8 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
-from bench.systems.config.node import Fields, find_program, search_path
 from bench.systems.config.schema import SystemConfig
-from bench.systems.config.templates import fields_in, fill, fill_command
+from bench.systems.config.templates import Fields, fields_in, fill, fill_command
 from bench.systems.spec import RELEASE
 from faults.errors import UserError, require_known
 from faults.install import go_build
@@ -63,7 +62,7 @@ class Release:
     def programs(self) -> list[str]:
         """Return the paths of the programs that are the same for all nodes. Raises UserError if one is missing."""
         programs = self._fill_common({command: shlex.split(command)[0] for command in self.commands})
-        return [find_program(program, self._folder, self.fields) for program in programs.values()]
+        return [_find_program(program, self._folder, self.fields) for program in programs.values()]
 
     def probe(self) -> None:
         """Run the config's `probe` command, unless it has already succeeded. Raises UnavailableError if it fails."""
@@ -96,6 +95,29 @@ class Release:
         """Fill the templates that need no field of a node, and omit the others."""
         common = set(self.fields)
         return {name: fill(text, self.fields) for name, text in templates.items() if fields_in(text) <= common}
+
+
+def search_path(fields: Fields) -> str:
+    """Return a node's PATH: the release's folder, the bench's PATH, and then the bench's virtual environment."""
+    return os.pathsep.join((fields["release"], *os.get_exec_path(), str(Path(sys.executable).parent)))
+
+
+def _find_program(program: str, folder: Path, fields: Fields) -> str:
+    """Find `program` in `folder` if it has a slash, or else on `search_path`. Return its path, or raise UserError."""
+    is_path = "/" in program
+    executable = shutil.which(folder / program if is_path else program, path=search_path(fields))
+    if executable is not None:
+        return str(Path(executable).absolute())
+    if not is_path:
+        raise UserError(f"there is no program {program} on PATH")
+    problem = "is not executable" if (folder / program).exists() else "is not there"
+    raise UserError(f"{folder / program} {problem}")
+
+
+def build_argv(command: str, folder: Path, fields: Fields) -> list[str]:
+    """Fill in a command's template, and return its words with the program's full path. Raises UserError."""
+    program, *arguments = fill_command(command, fields)
+    return [_find_program(program, folder, fields), *arguments]
 
 
 def _install(config: SystemConfig, version: str, progress: ReportStep) -> Path:

@@ -67,6 +67,10 @@ ACTIONS = (
     *("init", "started", "ready", "leader", "advertised_leader", "members", "status"),
     *("join", "leave", "transfer", "snapshot", "stop", "stacks"),
 )
+QUERIES = ("leader", "members", "status")
+"""The actions that make up a status, in the order in which they run."""
+NUMBERS = ("term", "last_index", "commit_index", "applied_index", "snapshot_index")
+"""The fields of `NodeStatus` that are integers."""
 Word = Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z]\w*\Z")]
 JsonPath = str
 Statuses = tuple[Annotated[int, msgspec.Meta(ge=100, le=599)], ...]

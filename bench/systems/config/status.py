@@ -8,21 +8,18 @@ from typing import Any
 import msgspec
 
 from bench.core.status import UNKNOWN_ROLE, NodeStatus
+from bench.systems.config.definition import Definition
 from bench.systems.config.functions import CallError
 from bench.systems.config.http import extract, wrong_path
 from bench.systems.config.node import ConfiguredNode
-from bench.systems.config.schema import NodeAction, to_jmespath
+from bench.systems.config.schema import NUMBERS, QUERIES, to_jmespath
 from bench.systems.protocol import NodePlan
 from faults.errors import UserError
 from faults.links import LOCALHOST
 from faults.unpatched import time
 
-QUERIES = ("leader", "members", "status")
-"""The actions that make up a status, in the order in which they run."""
 MAY_BE_OMITTED = ("learners", "snapshot_index")
 """The fields that a response may omit although their JSON path is correct."""
-NUMBERS = ("term", "last_index", "commit_index", "applied_index", "snapshot_index")
-"""The fields of `NodeStatus` that are integers."""
 ADDRESS_OR_ID = re.compile(r"(?=.*[1-9])\w[\w.:/@-]{0,79}")
 """One word with a digit other than 0. That excludes the usual reports of no leader: 0, -1, null, or an error."""
 
@@ -31,15 +28,9 @@ class StatusReader:
     """Queries the nodes in `running`, and translates the IDs and addresses in their responses into node names."""
 
     def __init__(
-        self,
-        actions: Mapping[str, NodeAction],
-        peers: Mapping[str, NodePlan],
-        running: Mapping[str, ConfiguredNode],
-        unqueried: Mapping[str, str],
+        self, definition: Definition, peers: Mapping[str, NodePlan], running: Mapping[str, ConfiguredNode]
     ) -> None:
-        """Create the reader. `unqueried` maps nodes without clients to their roles; they count as followers."""
-        self._unqueried = unqueried
-        self._actions = actions
+        self._definition = definition
         self._peers = peers
         self._running = running
         self._names_by_id: dict[str, str] = {}
@@ -58,8 +49,7 @@ class StatusReader:
         """
         running = self._running[node]
         try:
-            role = self._unqueried.get(node)
-            reported: dict[str, Any] = {"leader": False, "role": role} if role else self._query(running, key)
+            reported = self._query(running, key)
             numbers: dict[str, Any] = {name: int(reported.get(name) or 0) for name in NUMBERS}
         except UserError:
             raise
@@ -90,7 +80,7 @@ class StatusReader:
         )
 
     def _advertised_leader(self, running: ConfiguredNode) -> str | None:
-        action = self._actions.get("advertised_leader")
+        action = self._definition.actions.get("advertised_leader")
         if action is None:
             return None
         try:
@@ -106,7 +96,7 @@ class StatusReader:
             "leader": reported.get("leader") is False,
             "addresses": "members" not in reported,
             "learners": "learners" not in reported,
-            "applied_index": node in self._unqueried,
+            "applied_index": node in self._definition.without_clients,
         }
         return tuple(field for field in is_inferred if is_inferred[field])
 
@@ -115,10 +105,12 @@ class StatusReader:
 
         `key` selects a shard. The result of a query without JSON paths is stored under the query's name.
         """
+        if running.name in self._definition.without_clients:  # Such a node gets no queries, and never leads.
+            return {"leader": False, "role": running.plan.role}
         reported = {}
         self.wrong_paths.pop(running.name, None)
         for name in QUERIES:
-            action = self._actions.get(name)
+            action = self._definition.actions.get(name)
             if action is None:
                 continue
             result = running.perform(action, key=key if name == "leader" else None)

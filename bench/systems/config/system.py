@@ -4,13 +4,10 @@ The syscall interceptor routes connections between nodes, on any port of the sys
 connect through the client link at {public}. Scenarios that need something the system config omits are SKIPPED.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import logging
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager
 from functools import cached_property, partial
 from pathlib import Path
 from typing import Literal
@@ -27,18 +24,10 @@ from bench.systems.config.definition import Definition
 from bench.systems.config.diagnosis import Diagnosis
 from bench.systems.config.functions import CallError, FunctionConnection
 from bench.systems.config.http import ConfiguredConnection, curl_command
-from bench.systems.config.node import (
-    ConfiguredNode,
-    Fields,
-    PrepareError,
-    find_program,
-    follow_version,
-    node_fields,
-    template_fields,
-)
-from bench.systems.config.releases import Release
+from bench.systems.config.node import ConfiguredNode, PrepareError, follow_version, node_fields, template_fields
+from bench.systems.config.releases import Release, build_argv
 from bench.systems.config.status import StatusReader
-from bench.systems.config.templates import fill, fill_command, settings_fields
+from bench.systems.config.templates import Fields, fill, settings_fields
 from bench.systems.config.tls import Tls
 from bench.systems.protocol import Connection, NodeLaunch, NodePlan, System
 from bench.systems.stacks.threads import TIMEOUT_S as STACKS_TIMEOUT_S
@@ -73,11 +62,7 @@ class ConfiguredSystem(System):
         self._peers: dict[str, NodePlan] = {}
         self._releases: dict[str, Release] = {}
         """The version of each node's latest start."""
-
-    @cached_property
-    def _statuses(self) -> StatusReader:
-        unqueried = {node: self.definition.roles[node] for node in self.definition.without_clients}
-        return StatusReader(self.definition.actions, self._peers, self._nodes, unqueried)
+        self._statuses = StatusReader(definition, self._peers, self._nodes)
 
     @cached_property
     def _diagnosis(self) -> Diagnosis:
@@ -116,24 +101,16 @@ class ConfiguredSystem(System):
         try:
             for name, text in config.files.items():
                 follow_version(node.folder / name, old=fill(text, previous_fields), new=fill(text, fields))
-            self._nodes[node.name] = ConfiguredNode(
-                config,
-                self.definition.folder,
-                self.definition.client,
-                node,
-                fields,
-                stream,
-                self.traffic,
-                timeout_s,
-            )
+            running = ConfiguredNode(self.definition, config, node, fields, stream, self.traffic, timeout_s)
         except PrepareError as error:
             raise self.definition.error_at("prepare", str(error)) from None
         except UserError as error:
             raise self.definition.error_at("command", str(error)) from None
+        self._nodes[node.name] = running
         if self._is_initialised:
-            self._nodes[node.name].is_forming = False
-            self._begin_started_action(node.name)
-        return self._nodes[node.name]
+            running.is_forming = False
+            running.begin_started_action(PROBE_TIMEOUT_S * cluster.settings.wait_factor)
+        return running
 
     def _await_earlier_roles(self, node: NodePlan, timeout_s: float) -> None:
         """Wait until the roles in the node's `after` key are ready. Only a first start raises DidNotStartError.
@@ -152,37 +129,30 @@ class ConfiguredSystem(System):
                 if stalls.awake_s() < deadline_s:
                     time.sleep(POLL_S)
                 elif is_first_start:
-                    why = self.why_misconfigured(has_timed_out=True) or self.why_not_ready(starting[0])
+                    why = self.why_misconfigured(has_timed_out=True) or starting[0].why_not_ready()
                     raise DidNotStartError(f"{node.name} waited {timeout_s:g} s for {starting[0].name} to start: {why}")
                 else:
                     return
 
-    def _starting_nodes(self, role: str, *, needs_all: bool) -> list[NodePlan]:
+    def _starting_nodes(self, role: str, *, needs_all: bool) -> list[ConfiguredNode]:
         """Return the role's running nodes that are not ready yet. Without `needs_all`, return [] once any is ready."""
-        processes = {name: node.process for name, node in self._nodes.items() if self.definition.roles[name] == role}
-        running = [self._peers[name] for name, process in processes.items() if process.alive and not process.paused]
-        starting = [plan for plan in running if not self.is_ready(plan)]
+        of_role = [node for node in self._nodes.values() if node.plan.role == role]
+        running = [node for node in of_role if node.process.alive and not node.process.paused]
+        starting = [node for node in running if not node.is_ready()]
         return starting if needs_all or starting == running else []
 
-    def _begin_started_action(self, node: str) -> None:
-        if "started" in self.definition.actions:
-            timeout_s = PROBE_TIMEOUT_S * self._plan.settings.wait_factor
-            self._nodes[node].begin_after_start(self.definition.actions["started"], timeout_s)
-
-    def running_helpers(self, node: NodePlan) -> AbstractContextManager[Callable[[], Iterable[str]]]:
-        fields = {**self.definition.release.fields, **node_fields(node, {node.name: node})}
-        where = self.definition.at("helpers", "a helper")
-        return helpers.running(self._config.helpers, self.definition.folder, node, fields, where)
+    def running_helpers(self, node: NodePlan) -> contextlib.AbstractContextManager[Callable[[], Iterable[str]]]:
+        return helpers.running(self.definition, node)
 
     def launch(self, node: NodePlan) -> NodeLaunch:
         version = self._version_of(node)
         fields = self._fields(node)
         config = self._config.for_node(node.name)
-        commands = [fill_command(command, fields) for command in version.commands_of(node.name)]
+        commands = [build_argv(command, version.folder, fields) for command in version.commands_of(node.name)]
         variables = {f"${name}": text for name, text in config.env.items() if name != "PATH"}
         texts = {name: fill(text, fields) for name, text in (variables | config.files).items()}
         texts["arguments"] = " ".join(word for _, *arguments in commands for word in arguments)
-        programs = [Path(find_program(command[0], self.definition.folder, fields)) for command in commands]
+        programs = [Path(command[0]) for command in commands]
         return NodeLaunch(version.name, self.definition.folder / fields["release"], programs, texts)
 
     def _members_with(self, node: NodePlan) -> tuple[str, ...]:
@@ -216,16 +186,11 @@ class ConfiguredSystem(System):
         return text.decode(errors="replace") if isinstance(text, bytes) else str(text)
 
     def is_ready(self, node: NodePlan) -> bool:
-        running = self._nodes.get(node.name)
-        return running is not None and running.has_started() and not running.why_unfinished
+        return node.name in self._nodes and self._nodes[node.name].is_ready()
 
     def why_not_ready(self, node: NodePlan) -> str:
         running = self._nodes.get(node.name)
-        if running is None:
-            return ""
-        if running.why_unfinished and running.has_started():
-            return self.definition.at_action("started", running.why_unfinished)
-        return running.why_not_ready()
+        return running.why_not_ready() if running else ""
 
     def why_exited_early(self, node: NodePlan) -> str:
         earlier_roles = itertools.takewhile(lambda role: role != node.role, self._config.roles)
@@ -289,7 +254,7 @@ class ConfiguredSystem(System):
 
     def _wait_for_started_actions(self) -> Iterator[str]:
         for node in list(self._nodes):
-            self._begin_started_action(node)
+            self._nodes[node].begin_started_action(PROBE_TIMEOUT_S * self._plan.settings.wait_factor)
         for node, running in list(self._nodes.items()):
             while running.why_unfinished:
                 yield self.definition.at_action("started", f"{running.why_unfinished} (on {node})")

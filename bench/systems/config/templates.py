@@ -26,6 +26,8 @@ ARGUMENT_LIST = re.compile(r"\{(\w+\.\.\.(?::\w+)?)\}")
 HEARTBEATS_PER_TIMEOUT = 10
 """The usual ratio of a Raft election timeout to the interval of heartbeats, as in etcd's defaults."""
 
+Fields = Mapping[str, str]
+
 
 def fields_in(template: object) -> set[str]:
     """Return the names of the ``{fields}`` in a string, or in all strings of a nested list or table."""
