@@ -19,11 +19,11 @@ from jmespath.parser import ParsedResult
 from bench.core.errors import UnsupportedError
 from bench.core.operations import AdminRequest, Outcome, Request, Response
 from bench.core.text.phrases import without_middle
+from bench.systems.config.functions import FunctionConnection
 from bench.systems.config.schema import CasRequest, GetRequest, RequestSpec, SystemConfig, to_jmespath
 from bench.systems.config.templates import fill, fill_table
 from bench.systems.config.tls import Tls
 from bench.systems.http_request import HttpRequest
-from bench.systems.protocol import Connection
 from bench.systems.sessions import HttpConnection
 from bench.workloads.key_value.requests import MISMATCH
 from faults.links import Address
@@ -135,7 +135,7 @@ class ConfiguredConnection(HttpConnection):
         config: SystemConfig,
         client: Address,
         timeout_s: float,
-        functions: Connection | None,
+        functions: FunctionConnection | None,
         act: Callable[[AdminRequest], Response],
         tls: Tls | None = None,
     ) -> None:
@@ -149,7 +149,7 @@ class ConfiguredConnection(HttpConnection):
 
         super().__init__(client, timeout_s, partial(build_request, config), parse, tls.context if tls else None)
         self._config = config
-        self._functions = functions
+        self.functions = functions
         self._act = act
         self._has_length = True
         """Whether the last HTTP response stated its length, so that a missing body would have been noticed."""
@@ -182,8 +182,8 @@ class ConfiguredConnection(HttpConnection):
         self._last_response = None
         if isinstance(request, AdminRequest):
             return self._act(request)
-        if self._functions is not None and request.function not in self._config.http_requests:
-            return self._functions.call(request)
+        if self.functions is not None and request.function not in self._config.http_requests:
+            return self.functions.call(request)
         response = super().call(request)
         if response.result == "" and not self.last_body and not self._has_length:
             # A server that is killed after its headers seems to have sent an empty value, but cannot do so twice.
@@ -192,5 +192,5 @@ class ConfiguredConnection(HttpConnection):
 
     def close(self) -> None:
         super().close()
-        if self._functions is not None:
-            self._functions.close()
+        if self.functions is not None:
+            self.functions.close()

@@ -153,6 +153,9 @@ class ConfiguredNode(ProgramProcess):
         """The result or error of the last membership query."""
         self.status_error = ""
         """The client-side error of the last status query, if any."""
+        self.wrong_path: tuple[str, str] | None = None
+        """The action and an error message, if the last status response lacked the key of a plain JSON path."""
+        self.claims_to_lead = False
         env = {name: fill(value, fields) for name, value in config.env.items()}
         self._env = {**os.environ, "PATH": search_path(fields), **env}
         commands = [build_argv(command, folder, fields) for command in config.commands]

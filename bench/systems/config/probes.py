@@ -15,41 +15,48 @@ from bench.core.status import NodeStatus, leader_among, view_of
 from bench.core.timeline import ViewsPolled
 from bench.core.workload import Workload
 from bench.systems.config.definition import Definition
-from bench.systems.config.functions import CallError, ClientFile, FunctionConnection
+from bench.systems.config.functions import CallError
 from bench.systems.config.http import ConfiguredConnection, wrong_path
 from bench.systems.config.node import ConfiguredNode
 from bench.systems.config.schema import GetRequest
-from bench.systems.config.templates import Fields
-from bench.systems.protocol import Connection, NodePlan
 from faults.errors import UserError
 
 PROBE_NAME = "bench-ready"
 """The key that the first write to a new cluster sets to `PROBE_TEXT`."""
 PROBE_TEXT = "yes"
 
+Nodes = Mapping[str, ConfiguredNode]
+Statuses = Mapping[str, NodeStatus | None]
 
-def why_action_fails(definition: Definition, name: str, node: ConfiguredNode, timeout_s: float) -> str:
+
+def why_action_fails(definition: Definition, nodes: Nodes, name: str, node: str, timeout_s: float) -> str:
     action = definition.actions[name]
     client = definition.client
     try:
-        result = node.perform(action, timeout_s)
+        result = nodes[node].perform(action, timeout_s)
     except CallError as error:
-        return definition.at_action(name, f"{error} (on {node.name})")
+        return definition.at_action(name, f"{error} (on {node})")
     if name == "ready" and client and action.client and not result:
-        return f"{client.locate(action.client)}: {action.client} returned {result!r} (on {node.name})"
+        return f"{client.locate(action.client)}: {action.client} returned {result!r} (on {node})"
     return ""
 
 
-def why_no_connection(client: ClientFile, node: NodePlan, fields: Fields, timeout_s: float) -> str:
-    with contextlib.closing(FunctionConnection(client, node.proxy, fields, timeout_s)) as connection:
+def why_started_action_is_pending(definition: Definition, node: ConfiguredNode) -> str:
+    problem = node.why_unfinished
+    return definition.at_action("started", f"{problem} (on {node.name})") if problem else ""
+
+
+def why_no_connection(node: str, connection: ConfiguredConnection) -> str:
+    assert connection.functions is not None
+    with contextlib.closing(connection):
         try:
-            connection.open()
+            connection.functions.open()
         except CallError as error:
-            return f"{error} (on {node.name})"
+            return f"{error} (on {node})"
     return ""
 
 
-def why_no_service(definition: Definition, connections: Iterable[Connection], workload: Workload) -> str:
+def why_no_service(definition: Definition, connections: Iterable[ConfiguredConnection], workload: Workload) -> str:
     """Try the workload on each connection, then close it. Return "" at the first success, or else the errors."""
     reasons = []
     for connection in connections:
@@ -61,7 +68,7 @@ def why_no_service(definition: Definition, connections: Iterable[Connection], wo
     return "; ".join(dict.fromkeys(reasons))
 
 
-def _why_not_served(definition: Definition, client: Connection, workload: Workload) -> str:
+def _why_not_served(definition: Definition, client: ConfiguredConnection, workload: Workload) -> str:
     """Write a probe value and read it back, or else try the workload's final reads. Return the error or "".
 
     These requests are not in the history, so they must not affect any check.
@@ -72,8 +79,7 @@ def _why_not_served(definition: Definition, client: Connection, workload: Worklo
     read = workload.read(PROBE_NAME)
     for request in (write, read):
         response = client.call(request)
-        if isinstance(client, ConfiguredConnection):
-            _check_paths(definition, request.function, response, client.last_body)
+        _check_paths(definition, request.function, response, client.last_body)
         if response.outcome is not Outcome.OK:
             return definition.at_action(request.function, response.reason or response.outcome)
     if response.result == PROBE_TEXT:
@@ -82,7 +88,7 @@ def _why_not_served(definition: Definition, client: Connection, workload: Worklo
     return definition.at_action(read.function, problem)
 
 
-def _why_reads_fail(definition: Definition, client: Connection, workload: Workload) -> str:
+def _why_reads_fail(definition: Definition, client: ConfiguredConnection, workload: Workload) -> str:
     """Send the workload's final reads, as a probe that writes nothing. Return the first error, or ""."""
     for request in workload.unread(Evidence((), {}, ()), (), 0.0):
         response = client.call(request)
@@ -102,11 +108,13 @@ def _check_paths(definition: Definition, function: str, response: Response, body
         raise definition.error_at(function, wrong_path("index", template.index, body))
 
 
-def why_no_leader(
-    definition: Definition, statuses: Mapping[str, NodeStatus | None], nodes: Mapping[str, ConfiguredNode]
-) -> str:
+def why_no_leader(definition: Definition, statuses: Statuses, nodes: Nodes, has_written: bool) -> str:
     action = "status" if "status" in definition.actions else "leader"
-    without_clients = definition.config.without_clients
+    without_clients = definition.without_clients
+    path_error, *other_errors = (nodes[node].wrong_path for node in statuses if node not in without_clients)
+    # After an acknowledged write there is a leader, so a path that matches on no node is wrong.
+    if has_written and path_error and all(other_errors):
+        raise definition.error_at(*path_error)
     leaders = [node for node, status in statuses.items() if status and status.role == "Leader"]
     if len(leaders) > 1 and definition.why_unsupported("terms"):
         problem = f"{', '.join(leaders)} all lead before any fault; if the system is sharded, let `leader` take a key"
@@ -122,9 +130,7 @@ def why_no_leader(
     return definition.at_action(action, f"{nodes[node].last_query} (on {node})")
 
 
-def why_not_listed(
-    definition: Definition, statuses: Mapping[str, NodeStatus | None], nodes: Mapping[str, ConfiguredNode]
-) -> str:
+def why_not_listed(definition: Definition, statuses: Statuses, nodes: Nodes) -> str:
     action = "members" if "members" in definition.actions else "status"
     member_lists = definition.guarantees.get("member_lists", "all")
     reported = []

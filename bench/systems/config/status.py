@@ -35,12 +35,8 @@ class StatusReader:
         self._running = running
         self._names_by_id: dict[str, str] = {}
         """Node names by the ID that each node reports for itself."""
-        self._claimants: set[ConfiguredNode] = set()
-        """The nodes that have reported themselves leader at their last query."""
         self._leader_since_s: dict[str, float] = {}
         """When each node first reported itself leader. A restart or pause must not make an old primary the newest."""
-        self.wrong_paths: dict[str, tuple[str, str]] = {}
-        """(action, error message) for each node whose last response did not match a plain JSON path."""
 
     def read(self, node: str, default_members: tuple[str, ...], key: str | None = None) -> NodeStatus | None:
         """Return the node's status, or None if a query fails. Raises UserError for a bug in the system config.
@@ -57,7 +53,7 @@ class StatusReader:
             running.last_query = str(error)
             is_client_error = isinstance(error, CallError) and error.response.is_client_error
             running.status_error = str(error) if is_client_error else ""
-            self._claimants.discard(running)
+            running.claims_to_lead = False
             return None
         running.status_error = ""
         if reported.get("own_id") is not None:
@@ -108,7 +104,7 @@ class StatusReader:
         if running.name in self._definition.without_clients:  # Such a node gets no queries, and never leads.
             return {"leader": False, "role": running.plan.role}
         reported = {}
-        self.wrong_paths.pop(running.name, None)
+        running.wrong_path = None
         for name in QUERIES:
             action = self._definition.actions.get(name)
             if action is None:
@@ -123,7 +119,7 @@ class StatusReader:
             for field, path in action.paths.items():
                 reported[field] = extract(content, path)
                 if reported[field] is None and field not in MAY_BE_OMITTED and _lacks_key(content, path):
-                    self.wrong_paths[running.name] = name, wrong_path(field, path, content)
+                    running.wrong_path = name, wrong_path(field, path, content)
         return reported
 
     def _leader_in(self, reported: object, node: str) -> str | None:
@@ -131,25 +127,20 @@ class StatusReader:
 
         For False, returns the newest of the live nodes that claim to lead. Returns None if no node matches.
         """
-        named: str | None
-        if reported is True:
-            named = node
-        elif reported is False:
-            named = None
-        else:
+        named = node if reported is True else None
+        if not isinstance(reported, bool):
             named = next(self.nodes_in(reported), None)
         if named == node:
             self._leader_since_s.setdefault(node, time.monotonic())
-            self._claimants.add(self._running[node])
         else:
             self._leader_since_s.pop(node, None)
-            self._claimants.discard(self._running[node])
+        self._running[node].claims_to_lead = named == node
         return self._newest_leader() if reported is False else named
 
     def _newest_leader(self) -> str | None:
-        claimants = self._claimants.copy()  # Other threads change it.
-        alive = [running.name for running in claimants if running.process.alive]
-        return max(alive, key=lambda node: self._leader_since_s.get(node, 0.0), default=None)
+        nodes = list(self._running.values())  # Other threads start nodes.
+        leaders = [running.name for running in nodes if running.claims_to_lead and running.process.alive]
+        return max(leaders, key=lambda node: self._leader_since_s.get(node, 0.0), default=None)
 
     def nodes_in(self, result: object) -> Iterator[str]:
         """Yield the nodes whose ID, name, own host or own port number occurs in the result of a query."""

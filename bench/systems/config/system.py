@@ -18,7 +18,6 @@ from bench.core.case import UP_DEADLINE_S, Plan
 from bench.core.errors import DidNotStartError, NoDigestError, UnsupportedError
 from bench.core.operations import AdminRequest, Outcome, Perform, Response, TakeSnapshot, Transfer
 from bench.core.status import DEFAULT_KEY, NodeStatus, members_of
-from bench.core.workload import Workload
 from bench.systems.config import helpers, probes
 from bench.systems.config.definition import Definition
 from bench.systems.config.diagnosis import Diagnosis
@@ -29,7 +28,7 @@ from bench.systems.config.releases import Release, build_argv
 from bench.systems.config.status import StatusReader
 from bench.systems.config.templates import Fields, fill, settings_fields
 from bench.systems.config.tls import Tls
-from bench.systems.protocol import Connection, NodeLaunch, NodePlan, System
+from bench.systems.protocol import NodeLaunch, NodePlan, System
 from bench.systems.stacks.threads import TIMEOUT_S as STACKS_TIMEOUT_S
 from bench.systems.stacks.threads import NoStacksError
 from bench.workloads import supported_workloads
@@ -212,9 +211,10 @@ class ConfiguredSystem(System):
         if not stages:
             has_workload = not self.definition.why_unsupported("workload")
             stages = ("actions", "service", "leader") if has_workload else ("actions", "leader", "members")
-        for reason in self._form_cluster(stages):
-            self._diagnosis.last_reason = reason
-            yield reason
+        for probe in self._probes(stages):
+            while reason := probe():
+                self._diagnosis.last_reason = reason
+                yield reason
         if "leader" in stages:
             for node in list(self._nodes.values()):
                 node.is_forming = False
@@ -222,71 +222,41 @@ class ConfiguredSystem(System):
     def initialise(self) -> Iterator[str]:
         return self.form_cluster(["actions"])  # The unrecorded probe could take the test's message from a queue.
 
-    def _form_cluster(self, stages: Collection[Stage]) -> Iterator[str]:
-        members = [node for node in self._plan.members if node not in self.definition.without_clients]
+    def _probes(self, stages: Collection[Stage]) -> Iterator[Callable[[], str]]:
+        """Yield the steps of a first start. The caller repeats each step until it returns "" instead of a problem."""
+        definition = self.definition
+        members = [node for node in self._plan.members if node not in definition.without_clients]
         factor = self._plan.settings.wait_factor
         timeout_s = PROBE_TIMEOUT_S * factor
+        why_action_fails = partial(probes.why_action_fails, definition, self._nodes)
         if not self._is_initialised:
-            if "init" in self.definition.actions:
-                yield from self._wait_for_action("init", members[0], UP_DEADLINE_S * factor)
+            if "init" in definition.actions:
+                yield partial(why_action_fails, "init", members[0], UP_DEADLINE_S * factor)
             self._is_initialised = True
-            yield from self._wait_for_started_actions()
-        if "actions" in stages and "ready" in self.definition.actions:
-            for node in members:
-                yield from self._wait_for_action("ready", node, timeout_s)
-        workloads = supported_workloads(self.definition)
+            for running in list(self._nodes.values()):
+                running.begin_started_action(timeout_s)
+            for running in list(self._nodes.values()):
+                yield partial(probes.why_started_action_is_pending, definition, running)
+        if "actions" in stages and "ready" in definition.actions:
+            yield from (partial(why_action_fails, "ready", node, timeout_s) for node in members)
+        workloads = supported_workloads(definition)
         if "service" in stages and workloads:
-            yield from self._wait_for_service(workloads[0], members, timeout_s)
-        if "leader" in stages and "leader" in self.definition.covered:
+            connections = {node: self.connect(self._peers[node], self._peers, timeout_s) for node in members}
+            if workloads[0].name == OWN:  # Only connect to each node: any request of the user's could change the state.
+                yield from (partial(probes.why_no_connection, node, connections[node]) for node in members)
+            yield partial(probes.why_no_service, definition, connections.values(), workloads[0])
+        if "leader" in stages and "leader" in definition.covered:
             has_written = bool(workloads) and workloads[0].write is not None
-            yield from self._wait_for_leader(members, has_written)
-        if "members" in stages and not self.definition.why_unsupported("members"):
-            while why := probes.why_not_listed(self.definition, self._statuses_of(members), self._nodes):
-                yield why
+            yield lambda: probes.why_no_leader(definition, self._poll(self._plan.members), self._nodes, has_written)
+        if "members" in stages and not definition.why_unsupported("members"):
+            yield lambda: probes.why_not_listed(definition, self._poll(members), self._nodes)
 
-    def _statuses_of(self, nodes: Sequence[str]) -> dict[str, NodeStatus | None]:
+    def _poll(self, nodes: Sequence[str]) -> dict[str, NodeStatus | None]:
         return {node: self.status(self._peers[node]) for node in nodes}
-
-    def _wait_for_action(self, name: str, node: str, timeout_s: float) -> Iterator[str]:
-        """Repeat an action until it succeeds. Like the other `_wait_for` methods, yield why each attempt failed."""
-        while why := probes.why_action_fails(self.definition, name, self._nodes[node], timeout_s):
-            yield why
-
-    def _wait_for_started_actions(self) -> Iterator[str]:
-        for node in list(self._nodes):
-            self._nodes[node].begin_started_action(PROBE_TIMEOUT_S * self._plan.settings.wait_factor)
-        for node, running in list(self._nodes.items()):
-            while running.why_unfinished:
-                yield self.definition.at_action("started", f"{running.why_unfinished} (on {node})")
-
-    def _wait_for_service(self, workload: Workload, members: Sequence[str], timeout_s: float) -> Iterator[str]:
-        plans = [self._peers[node] for node in members]
-        if workload.name == OWN:  # Only connect to each node: any request of the user's could change the state.
-            client = self.definition.client
-            assert client is not None
-            for plan in plans:
-                while why := probes.why_no_connection(client, plan, self._fields(plan), timeout_s):
-                    yield why
-        connect = partial(self.connect, peers=self._peers, timeout_s=timeout_s)
-        while why := probes.why_no_service(self.definition, map(connect, plans), workload):
-            yield why
-
-    def _wait_for_leader(self, members: Sequence[str], has_written: bool) -> Iterator[str]:
-        while True:
-            statuses = self._statuses_of(self._plan.members)
-            wrong_paths = self._statuses.wrong_paths.copy()
-            # After an acknowledged write there is a leader, so a path that matches on no node is wrong.
-            if has_written and all(node in wrong_paths for node in members):
-                action, problem = wrong_paths[members[0]]
-                raise self.definition.error_at(action, problem)
-            why = probes.why_no_leader(self.definition, statuses, self._nodes)
-            if not why:
-                return
-            yield why
 
     # Client requests
 
-    def connect(self, node: NodePlan, peers: Mapping[str, NodePlan], timeout_s: float) -> Connection:
+    def connect(self, node: NodePlan, peers: Mapping[str, NodePlan], timeout_s: float) -> ConfiguredConnection:
         client = self.definition.client
         functions = FunctionConnection(client, node.proxy, self._fields(node), timeout_s) if client else None
         act = partial(self._administer, node.name, timeout_s)

@@ -20,7 +20,6 @@ from bench.core.operations import Access, Invoke, Outcome, Request, Response
 from bench.core.steps import Send, Step
 from bench.core.text.phrases import short
 from bench.core.verdict import Anomaly, CheckResult, Verdict
-from bench.systems.config.http import ConfiguredConnection
 from bench.systems.config.schema import MIN_VALUE_BYTES
 from bench.systems.config.system import ConfiguredSystem
 from bench.workloads.key_value.requests import Cas, Freshness, Get, Put
@@ -313,7 +312,6 @@ class KeyProbe:
         plans = self._cluster.backend.processes.plans
         timeout_s = self._cluster.plan.settings.client_timeout_s
         with closing(self._system.connect(plans[node], plans, timeout_s)) as connection:
-            assert isinstance(connection, ConfiguredConnection)
             response = connection.call(request)
             sent, received = connection.describe_last(request, response)
         if response.outcome is Outcome.OK:
