@@ -4,23 +4,17 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import cache, cached_property
 from typing import TYPE_CHECKING
 
 from bench.core.operations import Outcome, Request, Response
 from bench.systems.http_request import HttpRequest
-from faults.links import Address
 from faults.network.http_client import HttpClient, HttpResponse
 from faults.unpatched import new_session
 
 if TYPE_CHECKING:
-    from ssl import SSLContext
-
     from requests import Session
-
-
-Build = Callable[[Request], HttpRequest]
-Parse = Callable[[Request, HttpResponse], Response]
 
 
 class ThreadLocalSession(threading.local):
@@ -36,30 +30,23 @@ class ThreadLocalSession(threading.local):
         return new_session()
 
 
+@dataclass
 class HttpConnection:
     """A `bench.systems.protocol.Connection` over HTTP. It follows no redirect."""
 
-    def __init__(
-        self,
-        address: Address,
-        timeout_s: float,
-        build: Build,
-        parse: Parse,
-        tls: Callable[[], SSLContext] | None = None,
-    ) -> None:
-        self._client = HttpClient(address, timeout_s, tls)
-        self._build = build
-        self._parse = parse
+    client: HttpClient
+    build: Callable[[Request], HttpRequest]
+    parse: Callable[[Request, HttpResponse], Response]
 
     def call(self, request: Request) -> Response:
-        http = self._build(request)
+        http = self.build(request)
         headers, body = http.encode()
         try:
-            response = self._client.request(http.method, http.path, body, headers)
+            response = self.client.request(http.method, http.path, body, headers)
         except OSError as error:
             # Behind a proxy, a dead node looks like one that received the request and never responded.
             return Response(Outcome.UNKNOWN, "ReadTimeout" if isinstance(error, TimeoutError) else "ConnectionError")
-        return self._parse(request, response)
+        return self.parse(request, response)
 
     def close(self) -> None:
-        self._client.close()
+        self.client.close()

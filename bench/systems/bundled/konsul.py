@@ -2,6 +2,7 @@
 
 import logging
 from collections.abc import Mapping, Sequence
+from functools import partial
 from pathlib import Path
 
 from bench.core.capabilities import NEVER_DROPS_PEERS
@@ -20,7 +21,7 @@ from bench.systems.bundled.konsul_http import (
 from bench.systems.bundled.module import NodeProcess
 from bench.systems.protocol import MissingCapability, NodePlan, System, SystemDefinition
 from bench.systems.sessions import HttpConnection, ThreadLocalSession
-from faults.network.http_client import HttpResponse
+from faults.network.http_client import HttpClient, HttpResponse
 
 MODULE = "node.__main__"
 STATUS_TIMEOUT_S = 1.0
@@ -85,7 +86,7 @@ class KonsulSystem(System):
             redirect = redirect_target(response.headers.get("location", ""), nodes_by_address)
             return parse_response(request, response.status_code, response.content, redirect)
 
-        return HttpConnection(node.proxy, timeout_s, lambda request: build_request(request, addresses), parse)
+        return HttpConnection(HttpClient(node.proxy, timeout_s), partial(build_request, addresses=addresses), parse)
 
     def examples(self, node: NodePlan) -> Sequence[str]:
         # -L follows redirects after a leader change, and -X keeps the method.

@@ -22,12 +22,11 @@ from bench.core.text.phrases import without_middle
 from bench.systems.config.functions import FunctionConnection
 from bench.systems.config.schema import CasRequest, GetRequest, RequestSpec, SystemConfig, to_jmespath
 from bench.systems.config.templates import fill, fill_table
-from bench.systems.config.tls import Tls
 from bench.systems.http_request import HttpRequest
 from bench.systems.sessions import HttpConnection
 from bench.workloads.key_value.requests import MISMATCH
 from faults.links import Address
-from faults.network.http_client import LENGTH_HEADERS, HttpResponse
+from faults.network.http_client import LENGTH_HEADERS, HttpClient, HttpResponse
 
 SUCCESSFUL = range(200, 300)
 REDIRECTIONS = range(300, 400)
@@ -133,26 +132,19 @@ class ConfiguredConnection(HttpConnection):
     def __init__(
         self,
         config: SystemConfig,
-        client: Address,
-        timeout_s: float,
+        client: HttpClient,
         functions: FunctionConnection | None,
-        act: Callable[[AdminRequest], Response],
-        tls: Tls | None = None,
+        administer: Callable[[AdminRequest], Response],
     ) -> None:
-        self._last_response: HttpResponse | None = None
-
-        def parse(request: Request, response: HttpResponse) -> Response:
-            self._last_response = response
-            has_length_header = not response.headers.keys().isdisjoint(LENGTH_HEADERS)
-            self._has_length = has_length_header or response.status_code == HTTPStatus.NO_CONTENT
-            return parse_response(config, request, response.status_code, response.content)
-
-        super().__init__(client, timeout_s, partial(build_request, config), parse, tls.context if tls else None)
+        super().__init__(client, partial(build_request, config), self._parse)
         self._config = config
         self.functions = functions
-        self._act = act
-        self._has_length = True
-        """Whether the last HTTP response stated its length, so that a missing body would have been noticed."""
+        self._administer = administer
+        self._last_response: HttpResponse | None = None
+
+    def _parse(self, request: Request, response: HttpResponse) -> Response:
+        self._last_response = response
+        return parse_response(self._config, request, response.status_code, response.content)
 
     @property
     def last_status(self) -> int | None:
@@ -181,14 +173,21 @@ class ConfiguredConnection(HttpConnection):
     def call(self, request: Request) -> Response:
         self._last_response = None
         if isinstance(request, AdminRequest):
-            return self._act(request)
+            return self._administer(request)
         if self.functions is not None and request.function not in self._config.http_requests:
             return self.functions.call(request)
         response = super().call(request)
-        if response.result == "" and not self.last_body and not self._has_length:
+        if response.result == "" and self._may_be_cut_off():
             # A server that is killed after its headers seems to have sent an empty value, but cannot do so twice.
             return super().call(request)
         return response
+
+    def _may_be_cut_off(self) -> bool:
+        """Return whether the last HTTP response had no body, although it did not announce an empty one."""
+        last = self._last_response
+        if last is None or self.last_body or last.status_code == HTTPStatus.NO_CONTENT:
+            return False
+        return last.headers.keys().isdisjoint(LENGTH_HEADERS)
 
     def close(self) -> None:
         super().close()

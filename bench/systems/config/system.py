@@ -36,6 +36,7 @@ from bench.workloads.custom import OWN
 from bench.workloads.key_value.requests import Get, Put
 from faults import stalls
 from faults.errors import UserError, require_known
+from faults.network.http_client import HttpClient
 from faults.unpatched import time
 
 ACTION_TIMEOUT_S = 20.0
@@ -259,8 +260,9 @@ class ConfiguredSystem(System):
     def connect(self, node: NodePlan, peers: Mapping[str, NodePlan], timeout_s: float) -> ConfiguredConnection:
         client = self.definition.client
         functions = FunctionConnection(client, node.proxy, self._fields(node), timeout_s) if client else None
-        act = partial(self._administer, node.name, timeout_s)
-        return ConfiguredConnection(self._config, node.proxy, timeout_s, functions, act, self._tls(node))
+        tls = self._tls(node)
+        http = HttpClient(node.proxy, timeout_s, tls.context if tls else None)
+        return ConfiguredConnection(self._config, http, functions, partial(self._administer, node.name, timeout_s))
 
     def _tls(self, node: NodePlan) -> Tls | None:
         table = self._config.tls

@@ -331,7 +331,9 @@ def exchange(tmp_path: Path, request: Request, sent: bytes) -> tuple[bytes, Resp
         thread = threading.Thread(target=serve, args=(listener,), daemon=True)
         thread.start()
         with closing(
-            ConfiguredConnection(load_config(tmp_path, text), Address(*listener.getsockname()), 10, None, Mock())
+            ConfiguredConnection(
+                load_config(tmp_path, text), HttpClient(Address(*listener.getsockname()), 10), None, Mock()
+            )
         ) as connection:
             response = connection.call(request)
         thread.join()
@@ -397,4 +399,5 @@ def test_an_empty_value_counts_if_it_was_not_cut_off(
 ) -> None:
     monkeypatch.setattr(HttpClient, "request", Mock(side_effect=responses))
     config = load_config(tmp_path, "command = 'x'\n[put]\npath = '/{key}/{value}'\n[get]\npath = '/{key}'")
-    assert ConfiguredConnection(config, Address("127.0.0.1", 1), 1, None, Mock()).call(Get("k")).outcome is outcome
+    connection = ConfiguredConnection(config, HttpClient(Address("127.0.0.1", 1), 1), None, Mock())
+    assert connection.call(Get("k")).outcome is outcome
