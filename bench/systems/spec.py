@@ -159,7 +159,10 @@ class SystemSpec:
         """The first version's definition, cached until its files change. Raises UserError if it cannot be loaded."""
         first = self.absolute().versions[0]
         if first not in _definitions or _definitions[first].has_changed():
-            _definitions[first] = _load(first)
+            if first == DEFAULT_SYSTEM:
+                _definitions[first] = _create("bundled.konsul:KonsulDefinition", BUNDLED)
+            else:
+                _definitions[first] = _create("config.definition:load", first)
         return _definitions[first]
 
     def create_adapter(self) -> System:
@@ -209,20 +212,6 @@ def _with_absolute_program(words: tuple[str, ...]) -> tuple[str, ...]:
     # Only the first path: any later one is the rest of a path that has an "@" in it.
     program = next((word for word in words if "/" in word.partition("=")[0]), None)
     return tuple(str(Path(word).absolute()) if word == program else word for word in words)
-
-
-def _load(version: SystemSpec) -> SystemDefinition:
-    definition: SystemDefinition
-    (words,) = version.variants
-    if version == DEFAULT_SYSTEM:
-        definition = _create("bundled.konsul:KonsulDefinition", str(version))
-    elif version.source == COMMAND:
-        definition = _create("config.definition:from_command", str(version), *words)
-    elif file := version.config_file:
-        definition = _create("config.definition:from_file", str(version), file, words)
-    else:
-        raise UserError(f"there is no system {str(version)!r}; use {', '.join(NAMES)}, a *.toml file, or a folder")
-    return definition
 
 
 def _create(factory: str, *arguments: object) -> Any:

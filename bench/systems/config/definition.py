@@ -28,7 +28,7 @@ from bench.systems.config.schema import (
 from bench.systems.config.templates import fields_in, fill, settings_fields
 from bench.systems.files import with_mentioned
 from bench.systems.protocol import MissingCapability, SystemDefinition
-from bench.systems.spec import NODE_ARGUMENTS, NODE_CONFIG, PICKS_WORKLOAD, SHIPPED
+from bench.systems.spec import COMMAND, NAMES, NODE_ARGUMENTS, NODE_CONFIG, PICKS_WORKLOAD, SHIPPED, SystemSpec
 from bench.systems.wire.http_api import HttpApi, HttpTemplate
 from bench.workloads import FUNCTIONS, VARIANTS, WORKLOADS, default_workload, served_workloads, supported_workloads
 from faults.errors import UserError
@@ -314,15 +314,15 @@ class Definition(SystemDefinition):
         return self.at(name, problem)
 
 
-def from_file(name: str, file: Path, variants: Sequence[str]) -> Definition:
-    """Load the system in a TOML file. `variants` are the words after "@" in `name`. Raises UserError if invalid."""
-    return Definition(name, schema.read(file), file, variants)
-
-
-def from_command(name: str, options: str) -> Definition:
-    """Load the system whose `options` are the JSON from `SystemSpec.of_command`. Raises UserError if invalid."""
-    config = schema.decode_inline(options)
-    return Definition(name, config, Path(config.folder))
+def load(version: SystemSpec) -> Definition:
+    """Load one version of a system from its TOML file or its `--command`. Raises UserError if unknown or invalid."""
+    (variants,) = version.variants
+    if version.source == COMMAND:
+        config = schema.decode_inline(*variants)
+        return Definition(str(version), config, Path(config.folder))
+    if file := version.config_file:
+        return Definition(str(version), schema.read(file), file, variants)
+    raise UserError(f"there is no system {str(version)!r}; use {', '.join(NAMES)}, a *.toml file, or a folder")
 
 
 def _values(variants: Sequence[str], prefix: str) -> list[str]:
