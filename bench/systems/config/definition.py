@@ -170,7 +170,7 @@ class Definition(SystemDefinition):
 
     def obstacle(self, need: str) -> MissingCapability | None:
         if need == "workload":
-            return None if supported_workloads(self) else find_obstacle(self, "put", "get")
+            return None if supported_workloads(self) else (find_obstacle(self, "put") or find_obstacle(self, "get"))
         if need == "single_writes":
             workload = default_workload(self)
             if workload.write is None:
