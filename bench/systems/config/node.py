@@ -354,10 +354,7 @@ class ConfiguredNode(ProgramProcess):
         """Return whether the node's command, environment or files use the field of the port named `port`."""
         config = self.config
         templates = (config.command, config.prepare, config.env, config.files, config.each)
-        names = [port]
-        if "client" not in config.ports and port == config.first_port_for("clients"):
-            names.append("client")
-        return any(field.removesuffix(".port") in names for field in fields_in(templates))
+        return any(field.removesuffix(".port") in _field_names(config, port) for field in fields_in(templates))
 
     def close_idle_connections(self) -> None:
         with contextlib.suppress(queue.Empty):
@@ -373,8 +370,13 @@ def _started_sign(config: SystemConfig) -> str:
     """Return the address, URL or log text that shows that a node has started: by default, a port that it uses."""
     if config.ready and isinstance(config.ready, str):
         return config.ready
+    fields = fields_in((config.command, config.prepare, config.env, config.files))
     client_port = config.first_port_for("clients")
-    peer_port = config.first_port_for("peers")
-    templates = f"{config.command}{config.prepare}{config.env}{config.files}"
-    is_given = "{" + client_port in templates or ("client" not in config.ports and "{client" in templates)
-    return "{" + (client_port if is_given else peer_port) + "}"
+    is_given = any(re.split("[.:]", field)[0] in _field_names(config, client_port) for field in fields)
+    return "{" + (client_port if is_given else config.first_port_for("peers")) + "}"
+
+
+def _field_names(config: SystemConfig, port: str) -> list[str]:
+    """Return the template fields for a port: its name, and "client" for the main client port unless that is taken."""
+    has_alias = "client" not in config.ports and port == config.first_port_for("clients")
+    return [port, "client"] if has_alias else [port]

@@ -159,6 +159,15 @@ def test_prepare_runs_before_the_first_start_and_after_a_wipe(tmp_path: Path) ->
         cluster.start(["n2"])
 
 
+def test_a_port_whose_name_begins_with_client_is_not_the_client_port(tmp_path: Path) -> None:
+    config = f"""
+        ports = {{ client = "clients", client_gossip = "peers" }}
+        command = "{STORE} {{client_gossip}}"
+    """
+    with started(tmp_path, config) as cluster:
+        assert cluster.status("n1") is not None
+
+
 def test_a_failed_prepare_gives_its_line_and_output(tmp_path: Path) -> None:
     config = """command = "sleep 60"\nprepare = "sh -c 'echo no licence; exit 3'" """
     message = why_no_start(tmp_path, config, UserError)
