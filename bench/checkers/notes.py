@@ -358,4 +358,4 @@ def _bench_notes(result: CheckResult, evidence: Evidence, since_s: float, at_s: 
     hung = next((op for op in pending if op.invoked_s + timeout_s + HUNG_MARGIN_S < at_s), None)
     if hung is not None:
         waited = f"client {hung.client} waited for {hung.node} past its timeout of {timeout_s:g} s"
-        yield f"{waited}; set that timeout on the client's connection"
+        yield f"{waited}; if that is your own client in `cluster.record`, set a timeout on its connection"
