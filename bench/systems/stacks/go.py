@@ -3,7 +3,6 @@
 import contextlib
 import struct
 from collections.abc import Iterator, Sequence
-from functools import cache
 from pathlib import Path
 from typing import NamedTuple
 
@@ -21,12 +20,6 @@ MAX_GOROUTINES = 1 << 22
 FINISHED = "runtime.goexit1"
 """The last call of a goroutine that has ended. The runtime keeps such a goroutine, to use it again."""
 BOTTOM = "runtime.goexit"
-STANDARD = """
-    archive bufio bytes compress container context crypto database debug encoding errors expvar fmt hash html
-    internal io iter log maps math mime net os path reflect regexp runtime slices sort strconv strings sync syscall
-    testing text time unicode unique vendor
-"""
-"""The top-level packages of the standard library."""
 
 
 class _Goroutine(NamedTuple):
@@ -42,29 +35,28 @@ def goroutines(pid: int) -> list[Thread]:
     """Return all goroutines, stopping the process briefly if one runs. Raises NoStacksError for an unsupported Go."""
     with Path(f"/proc/{pid}/mem").open("rb", buffering=0) as memory:
         program = GoProgram(pid, memory.fileno())
-        unwinder = _Unwinder(program)
         threads, busy = [], []
         for address in _all_goroutines(program):
             if (goroutine := _goroutine_at(program, address)) and goroutine.stack_start:
-                frames = unwinder.frames(goroutine, Registers(goroutine.sp, goroutine.pc)) if goroutine.sp else []
+                frames = _unwind(program, goroutine) if goroutine.sp else []
                 if len(frames) >= MAX_DEPTH or any(frame.function in (BOTTOM, FINISHED) for frame in frames):
                     threads.append(_thread("goroutine", frames))
                 else:  # It runs, or has woken up and overwritten its stack.
                     busy.append(address)
         if busy:
-            threads += _while_stopped(pid, busy, program, unwinder)
+            threads += _while_stopped(pid, busy, program)
     return [thread for thread in threads if thread.frames and thread.frames[0].function != FINISHED]
 
 
-def _while_stopped(pid: int, addresses: Sequence[int], program: GoProgram, unwinder: "_Unwinder") -> Iterator[Thread]:
+def _while_stopped(pid: int, addresses: Sequence[int], program: GoProgram) -> Iterator[Thread]:
     with stopped(psutil.Process(pid)) as all_registers:
         for goroutine in filter(None, (_goroutine_at(program, address) for address in addresses)):
             if goroutine.sp:
-                yield _thread("goroutine", unwinder.frames(goroutine, Registers(goroutine.sp, goroutine.pc)))
+                yield _thread("goroutine", _unwind(program, goroutine))
                 continue
             for registers in all_registers:
                 if goroutine.stack_start <= registers.sp < goroutine.stack_end:
-                    yield _thread("goroutine, running", unwinder.frames(goroutine, registers))
+                    yield _thread("goroutine, running", _unwind(program, goroutine, registers))
 
 
 def _thread(name: str, frames: Sequence[Frame]) -> Thread:
@@ -87,31 +79,13 @@ def _goroutine_at(program: GoProgram, address: int) -> _Goroutine | None:
     return goroutine if goroutine.own_address == address else None
 
 
-class _Unwinder:
-    """A stack unwinder for goroutines, which caches the lookup of each return address."""
-
-    def __init__(self, program: GoProgram) -> None:
-        self._program = program
-        self._frames_at = cache(self._look_up)
-        self._frame_bytes = cache(program.frame_bytes)
-
-    def frames(self, goroutine: _Goroutine, registers: Registers) -> list[Frame]:
-        """Return the frames up to the first invalid one. A goroutine that has resumed meanwhile may have few."""
-        sp, pc = registers
-        frames: list[Frame] = []
-        with contextlib.suppress(OSError, IndexError, struct.error):
-            while len(frames) < MAX_DEPTH and self._program.has_code_at(pc) and sp < goroutine.stack_end:
-                frames += self._frames_at(pc - 1 if frames else pc)  # A return address follows its call.
-                sp += self._frame_bytes(pc) + WORD.size
-                (pc,) = self._program.words(sp - WORD.size, 1)
-        return frames
-
-    def _look_up(self, pc: int) -> list[Frame]:
-        return [Frame(*position, _is_own(position.function)) for position in self._program.positions(pc)]
-
-
-def _is_own(function: str) -> bool:
-    path, _, _ = function.partition("[")  # The arguments of a generic function have paths too.
-    first = path.partition("/")[0] if "/" in path else path.partition(".")[0]
-    is_generated = ".gowrap" in function or "·dwrap·" in function
-    return "." in path and first not in STANDARD.split() and not is_generated
+def _unwind(program: GoProgram, goroutine: _Goroutine, registers: Registers | None = None) -> list[Frame]:
+    """Return a goroutine's frames up to the first invalid one. A running goroutine needs its thread's `registers`."""
+    sp, pc = registers or (goroutine.sp, goroutine.pc)
+    frames: list[Frame] = []
+    with contextlib.suppress(OSError, IndexError, struct.error):
+        while len(frames) < MAX_DEPTH and program.has_code_at(pc) and sp < goroutine.stack_end:
+            frames += program.frames_at(pc - 1 if frames else pc)  # A return address follows its call.
+            sp += program.frame_bytes(pc) + WORD.size
+            (pc,) = program.words(sp - WORD.size, 1)
+    return frames

@@ -10,10 +10,11 @@ import mmap
 import os
 import struct
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 from typing import NamedTuple
 
-from bench.systems.stacks.threads import NoStacksError
+from bench.systems.stacks.threads import Frame, NoStacksError
 
 WORD = struct.Struct("<Q")
 UINT32 = struct.Struct("<I")
@@ -35,8 +36,12 @@ FUNCTION = struct.Struct("<4xi8xIIIII")
 """The beginning of `runtime._func`, which has the fields of `_Function`."""
 INLINE_INDEX, INLINE_TREE = 2, 3
 """The positions of these tables among a function's PC data and its function data."""
-
-
+STANDARD = """
+    archive bufio bytes compress container context crypto database debug encoding errors expvar fmt hash html
+    internal io iter log maps math mime net os path reflect regexp runtime slices sort strconv strings sync syscall
+    testing text time unicode unique vendor
+"""
+"""The top-level packages of the standard library."""
 UNKNOWN_VERSION = "the bench reads only the goroutines of Go 1.18 to 1.27 on x86-64"
 
 
@@ -53,12 +58,6 @@ LAYOUTS = {
     b"\xf0\xff\xff\xff\0\0\x01\x08": Layout(40, struct.Struct("<12xii")),
 }
 """The layouts by the first bytes of the tables on x86-64."""
-
-
-class Position(NamedTuple):
-    function: str
-    file: str
-    line: int
 
 
 class _Function(NamedTuple):
@@ -91,6 +90,8 @@ class GoProgram:
         self._entries = entries[::2]
         self._offsets = entries[1::2]
         self._function_data = self._find_function_data()
+        self.frames_at = cache(self._frames_at)  # Most goroutines share their return addresses.
+        self.frame_bytes = cache(self._frame_bytes)
 
     def read(self, address: int, size: int) -> bytes:
         """Return these bytes of the process. Raises OSError if they are not mapped."""
@@ -119,24 +120,26 @@ class GoProgram:
     def has_code_at(self, pc: int) -> bool:
         return self._entries[0] <= pc - self._module[TEXT] < self._entries[-1]
 
-    def frame_bytes(self, pc: int) -> int:
+    def _frame_bytes(self, pc: int) -> int:
         """Return the distance from the stack pointer to the return address at this instruction."""
         function = self._function_at(pc)
         return self._value_at(function, function.frame_sizes, pc)
 
-    def positions(self, pc: int) -> Iterator[Position]:
-        """Yield the position of an instruction in the source, and then those of the calls that were inlined."""
+    def _frames_at(self, pc: int) -> list[Frame]:
+        """Return the source position of an instruction, followed by the positions of the calls that were inlined."""
         function = self._function_at(pc)
+        frames = []
         while True:
             file_number = self._value_at(function, function.files, pc)
             (file_offset,) = UINT32.unpack_from(self._units, (function.unit + file_number) * UINT32.size)
             file = _text_at(self._files, file_offset)
             line = self._value_at(function, function.lines, pc)
             call = self._inlined_call(function, pc)
-            name, call_offset = call or (function.name, 0)
-            yield Position(_text_at(self._names, name), file, line)
+            name_offset, call_offset = call or (function.name, 0)
+            name = _text_at(self._names, name_offset)
+            frames.append(Frame(name, file, line, _is_own(name)))
             if call is None:
-                return
+                return frames
             pc = function.entry + call_offset
 
     def _function_at(self, pc: int) -> _Function:
@@ -216,6 +219,13 @@ def _tables_in_file(pid: int) -> Iterator[tuple[Layout, int]]:
             offset = -1
             while (offset := content.find(beginning, offset + 1)) >= 0:
                 yield layout, offset
+
+
+def _is_own(function: str) -> bool:
+    path, _, _ = function.partition("[")  # The arguments of a generic function have paths too.
+    first = path.partition("/")[0] if "/" in path else path.partition(".")[0]
+    is_generated = ".gowrap" in function or "·dwrap·" in function
+    return "." in path and first not in STANDARD.split() and not is_generated
 
 
 def _text_at(table: bytes, offset: int) -> str:
