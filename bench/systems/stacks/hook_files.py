@@ -7,7 +7,7 @@ from pathlib import Path
 import msgspec
 import psutil
 
-from bench.systems.stacks.threads import TIMEOUT_S, Frame, NoStacksError, Thread
+from bench.systems.stacks.threads import TIMEOUT_S, NoStacksError, Thread
 from faults.unpatched import time
 
 HOOKS = Path(__file__).with_name("hooks")
@@ -53,6 +53,11 @@ def ask_hook(pid: int, request: Callable[[Path], None]) -> list[Thread]:
         if time.monotonic() > deadline_s:
             raise NoStacksError("its hook has failed, or its main thread is blocked outside the interpreter")
         time.sleep(POLL_S)
-    threads = msgspec.json.decode(response.read_bytes(), type=list[tuple[str, list[Frame]]])
+    threads = msgspec.json.decode(response.read_bytes(), type=list[Thread])
     response.unlink()
-    return [Thread(name, frames) for name, frames in threads]
+    return threads
+
+
+def nodejs_threads(pid: int) -> list[Thread]:
+    """Return the main thread, and the creation site of each pending promise. Raises NoStacksError without the hook."""
+    return ask_hook(pid, lambda folder: (folder / f"{pid}.request").touch())

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import psutil
 
-from bench.systems.stacks import go, jvm, native, nodejs, python
+from bench.systems.stacks import go, hook_files, jvm, native, python
 from bench.systems.stacks.threads import NoStacksError, Thread
 from faults.host import host
 from faults.processes import launcher, proc, tracing
@@ -44,7 +44,7 @@ def _java_debugger(pid: int) -> str:
 GO = Runtime(go.goroutines, "dlv attach {}".format)
 JVM = Runtime(jvm.java_threads, _java_debugger)
 PYTHON = Runtime(python.threads_and_tasks, _python_debugger)
-NODEJS = Runtime(nodejs.code_and_promises, "node inspect -p {}".format)
+NODEJS = Runtime(hook_files.nodejs_threads, "node inspect -p {}".format)
 NATIVE = Runtime(native.native_threads, "gdb -p {}".format)
 BY_FILE = {r"libjvm\.so": JVM, r"(lib)?python3[\d.]*t?(\.so.*)?": PYTHON, r"node(js)?|libnode\.so.*": NODEJS}
 """The runtimes by the name of their program or library."""
