@@ -23,7 +23,6 @@ from bench.systems.protocol import MissingCapability, NodePlan, System, SystemDe
 from bench.systems.sessions import HttpConnection, ThreadLocalSession
 from faults.network.http_client import HttpClient, HttpResponse
 
-MODULE = "node.__main__"
 STATUS_TIMEOUT_S = 1.0
 """`System.status` waits for about a second."""
 LIMITS = (
@@ -74,7 +73,7 @@ class KonsulSystem(System):
         initial_members = []
         if bootstrap and node.name == cluster.members[0]:
             initial_members = [peers[member] for member in cluster.members]
-        return NodeProcess(MODULE, node, environment(node, cluster, initial_members), stream)
+        return NodeProcess(node, environment(node, cluster, initial_members), stream)
 
     # Client requests
 

@@ -26,6 +26,7 @@ from faults.unpatched import private_import
 if TYPE_CHECKING:  # The forkserver imports this module, and must start fast.
     from bench.systems.protocol import NodePlan
 
+MODULE = "node.__main__"
 DRAIN_TIMEOUT_S = 2.0
 
 LIBRARY = "multiprocessing-logging 0.4.0"
@@ -60,12 +61,9 @@ class _DrainingQueueHandler(logging.handlers.QueueHandler):
 
 
 class NodeProcess:
-    """A `bench.systems.protocol.RunningNode` that runs a Python module.
+    """A `bench.systems.protocol.RunningNode` that runs the bundled node, which logs to the node's folder."""
 
-    Its output and log go to the node's folder.
-    """
-
-    def __init__(self, module: str, node: "NodePlan", env: Mapping[str, str], stream: logging.Handler) -> None:
+    def __init__(self, node: "NodePlan", env: Mapping[str, str], stream: logging.Handler) -> None:
         name = node.name
         interceptor = None if syscall_probe.why_unavailable() else node.interceptor({})
         self._output = node.folder / "stdout.log"
@@ -75,7 +73,7 @@ class NodeProcess:
             self._handler: Any = multiprocessing_logging.MultiProcessingHandler(
                 f"log-of-{name}", _NodeLogForwarder(stream, name)
             )
-            arguments = (module, dict(env), self._output, node.zero_s, self._handler.queue)
+            arguments = (MODULE, dict(env), self._output, node.zero_s, self._handler.queue)
             self.process: ManagedProcess = launch(
                 run_module, arguments, name=name, interceptor=interceptor, shares_memory=False
             )

@@ -150,7 +150,7 @@ class Definition(SystemDefinition):
         if action is None:
             return False
         if self.client and action.client:
-            return self.client.takes(action.client, "key")
+            return "key" in self.client.parameters[action.client]
         return "key" in fields_in(asdict(action))
 
     @cached_property

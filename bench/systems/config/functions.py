@@ -69,14 +69,11 @@ class ClientFile:
         }
         generator_position = self.locate("generator") if "generator" in self.functions else file.name
         self.workload = own_workload(vars(module), generator_position)
-        self._parameters = {name: inspect.signature(function).parameters for name, function in self.functions.items()}
+        self.parameters = {name: inspect.signature(function).parameters for name, function in self.functions.items()}
         listed = getattr(module, "DEFINITELY_FAILED", ())
         self.definitely_failed = listed if isinstance(listed, tuple) else (listed,)
         if not all(map(inspect.isclass, self.definitely_failed)):
             raise UserError(f"{file}: DEFINITELY_FAILED is not a tuple of classes; write it as (SomeError, OtherError)")
-
-    def takes(self, function: str, parameter: str) -> bool:
-        return parameter in self._parameters[function]
 
     def locate(self, function: str) -> str:
         return f"{self.file.name}:{self.functions[function].__code__.co_firstlineno}"
@@ -184,7 +181,7 @@ class FunctionConnection:
 
     def _start(self, name: str, *arguments: object) -> Future[Any]:
         function = self._client.functions[name]
-        extra = {"fields": self._fields} if self._client.takes(name, "fields") else {}
+        extra = {"fields": self._fields} if "fields" in self._client.parameters[name] else {}
         return in_thread(lambda: _awaited(function(*arguments, **extra)))
 
     def _result(self, function: str, call: Future[Any], outcome: Outcome) -> Any:

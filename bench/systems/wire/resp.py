@@ -193,20 +193,15 @@ def _is_read(command: str, arguments: list[bytes]) -> bool:
 def _take_command(stream: Incoming) -> Parser[list[bytes]]:
     line = yield from stream.take_line()
     if not line.startswith(b"*"):
-        return _split_inline(line)
+        if b"\\" in line:  # Redis splits an inline command as a shell would, except for escapes.
+            raise ValueError("the inline command has an escape")
+        return [word.encode("latin-1") for word in shlex.split(line.decode("latin-1"))]
     words = []
     for _ in range(int(line[1:])):
         length = yield from stream.take_line()
         word = yield from stream.take(int(length.removeprefix(b"$")) + len(b"\r\n"))
         words.append(word.removesuffix(b"\r\n"))
     return words
-
-
-def _split_inline(line: bytes) -> list[bytes]:
-    """Split an inline command as a shell would. Raises ValueError at a backslash, as Redis's escapes differ."""
-    if b"\\" in line:
-        raise ValueError("the inline command has an escape")
-    return [word.encode("latin-1") for word in shlex.split(line.decode("latin-1"))]
 
 
 def _take_reply(stream: Incoming) -> Parser[bytes]:
