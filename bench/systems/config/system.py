@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from bench.core.case import UP_DEADLINE_S, Plan
 from bench.core.errors import DidNotStartError, NoDigestError, UnsupportedError
-from bench.core.operations import AdminRequest, Outcome, Perform, Response, TakeSnapshot, Transfer
+from bench.core.operations import AdminRequest, Join, Leave, Outcome, Perform, Response, Transfer
 from bench.core.status import DEFAULT_KEY, NodeStatus, members_of
 from bench.systems.config import helpers, probes
 from bench.systems.config.definition import Definition
@@ -276,20 +276,17 @@ class ConfiguredSystem(System):
         if node not in self._nodes:
             return Response(Outcome.FAILED, f"{node} has not started")
         name = request.function
-        target = ""
-        fields = None
+        target = None
         key = None
         if isinstance(request, Perform):
             name = require_known("operation", request.name, self.definition.operations)
-        elif not isinstance(request, TakeSnapshot):
-            if isinstance(request, Transfer):
-                any_other = next((other for other in self._plan.members if other != node), node)
-                target = request.to or any_other
-                key = self._shard_key(request.key)
-            else:
-                target = request.node
-            require_known("node", target, self._peers)
-            fields = node_fields(self._peers[target], self._peers)
+        elif isinstance(request, Transfer):
+            any_other = next((other for other in self._plan.members if other != node), node)
+            target = require_known("node", request.to or any_other, self._peers)
+            key = self._shard_key(request.key)
+        elif isinstance(request, Join | Leave):
+            target = require_known("node", request.node, self._peers)
+        fields = node_fields(self._peers[target], self._peers) if target else None
         try:
             self._nodes[node].perform(self.definition.actions[name], timeout_s, fields, key)
         except CallError as error:
