@@ -101,15 +101,6 @@ def follow_version(file: Path, old: str, new: str) -> None:
         file.write_text(new)
 
 
-def _write_missing_files(files: Mapping[Path, str]) -> None:
-    """Write the files that do not exist. The others stay, because some programs store their role in them."""
-    missing = [file for file in files if not file.exists()]
-    for file in missing:
-        file.parent.mkdir(parents=True, exist_ok=True)
-        file.touch(mode=0o600)
-        file.write_text(files[file])
-
-
 class PrepareError(UserError):
     """A command of a system config's `prepare` failed or timed out."""
 
@@ -133,7 +124,7 @@ class ConfiguredNode(ProgramProcess):
         folder = definition.folder
         self._definition = definition
         self.config = config
-        self.tls = None if config.tls is None else Tls.of(config.tls, folder, fields)
+        self._tls = Tls() if config.tls is None else Tls.of(config.tls, folder, fields)
         self.handshake_errors = HandshakeErrors()
         self._traffic = traffic
         self.plan = plan
@@ -160,12 +151,7 @@ class ConfiguredNode(ProgramProcess):
         self._env = {**os.environ, "PATH": search_path(fields), **env}
         commands = [build_argv(command, folder, fields) for command in config.commands]
         argv = commands[0] if len(commands) == 1 else launcher.command_for(commands)
-        is_new = not plan.data.exists()
-        for needed in plan.data, plan.shared:
-            needed.mkdir(parents=True, exist_ok=True)
-        _write_missing_files({plan.folder / name: fill(text, fields) for name, text in config.files.items()})
-        if is_new:
-            self._prepare(prepare_timeout_s)
+        self._prepare(prepare_timeout_s)
         literal = {name: glob.escape(value) for name, value in fields.items()}
         logs = [fill(pattern, literal) for pattern in config.log.files]
         super().__init__(
@@ -181,7 +167,17 @@ class ConfiguredNode(ProgramProcess):
         )
 
     def _prepare(self, timeout_s: float) -> None:
-        for command in as_list(self.config.prepare):
+        """Create the node's folders and files, and run the `prepare` commands if the node has no data yet."""
+        commands = [] if self.plan.data.exists() else as_list(self.config.prepare)
+        for folder in self.plan.data, self.plan.shared:
+            folder.mkdir(parents=True, exist_ok=True)
+        for name, template in self.config.files.items():
+            file = self.plan.folder / name
+            if not file.exists():  # An existing file stays, because some programs store their role in it.
+                file.parent.mkdir(parents=True, exist_ok=True)
+                file.touch(mode=0o600)
+                file.write_text(fill(template, self._fields))
+        for command in commands:
             try:
                 self._run(command, self._fields, timeout_s)
             except (CallError, UserError) as error:
@@ -215,7 +211,6 @@ class ConfiguredNode(ProgramProcess):
         return self._request(action, fields, timeout_s or QUERY_TIMEOUT_S)
 
     def _connect(self, timeout_s: float) -> FunctionConnection:
-        """Return a connection that bypasses the links."""
         assert self._definition.client is not None
         return FunctionConnection(self._definition.client, self.plan.listen, self._fields, timeout_s)
 
@@ -269,7 +264,7 @@ class ConfiguredNode(ProgramProcess):
 
     def _send(self, method: str, url: str, body: object, timeout_s: float) -> HttpResponse:
         if url.startswith("https://"):
-            return request_url(self.tls or Tls(), method, url, body, timeout_s)
+            return request_url(self._tls, method, url, body, timeout_s)
         if method == "GET" and body is None and (local := LOCAL_URL.fullmatch(url)):
             # Statuses are polled, and `requests` takes ten times the CPU time.
             quick = self._session.client(Address.parse(local["address"]), timeout_s).request(method, local["path"])
@@ -290,7 +285,7 @@ class ConfiguredNode(ProgramProcess):
             with contextlib.suppress(UserError, OSError):  # The URL may be that of an action's target.
                 address = address_of(fill(origin, self._fields))
                 if address in self.plan.ports.values():
-                    yield address, (self.tls or Tls()) if origin.startswith("https") else None
+                    yield address, self._tls if origin.startswith("https") else None
 
     # Startup and exit
 
