@@ -15,7 +15,6 @@ import os
 import select
 import struct
 
-from faults.syscalls import seccomp
 from faults.syscalls.seccomp import Syscall
 from faults.syscalls.syscall_files import (
     IOCB_CMD_PWRITE,
@@ -47,10 +46,10 @@ class AioErrors:
         self._redirected: dict[int, tuple[int, int, bytes, bytes]] = {}
         """The thread, the original flags and `TARGET`, and the new `TARGET`, by the address of the request."""
 
-    def inject(self, listener: int, call: Syscall, request: AioRequest, error: int) -> None:
+    def inject(self, call: Syscall, request: AioRequest, error: int) -> None:
         """Rewrite `request` in the caller's memory, so that it completes with the errno `error`: EIO or EAGAIN."""
         operation = IOCB_CMD_PWRITE if request.is_sync else request.operation
-        replacement = TARGET.pack(operation, self._failing_descriptor(listener, call, error))
+        replacement = TARGET.pack(operation, self._failing_descriptor(call, error))
         original = read_memory(call, request.address + TARGET_OFFSET, TARGET.size)
         flags = FLAGS.pack(request.flags & ~RWF_NOWAIT)  # `io_submit` rejects that flag for these files.
         write_memory(call, request.address + FLAGS_OFFSET, flags + replacement)
@@ -68,14 +67,14 @@ class AioErrors:
                         if not is_resubmitted:
                             write_memory(call, address + FLAGS_OFFSET, FLAGS.pack(flags))
 
-    def _failing_descriptor(self, listener: int, call: Syscall, error: int) -> int:
+    def _failing_descriptor(self, call: Syscall, error: int) -> int:
         with contextlib.suppress(KeyError, FileNotFoundError):
             descriptor, status = self._files[error]
             if os.path.samestat(descriptor_path(call, descriptor).stat(), status):
                 return descriptor
         file = _open_hung_up_terminal() if error == errno.EIO else _open_full_pipe()
         try:
-            descriptor = seccomp.add_descriptor(listener, call, file, os.O_CLOEXEC)
+            descriptor = call.add_descriptor(file, os.O_CLOEXEC)
             self._files[error] = (descriptor, os.fstat(file))
         finally:
             os.close(file)

@@ -42,7 +42,7 @@ class Breakpoint:
         self._is_decided = threading.Event()
         self._lock = threading.Lock()
 
-    def stop(self, listener: int, call: Syscall) -> bool:
+    def stop(self, call: Syscall) -> bool:
         """Send SIGSTOP to the syscall's thread, unless `wait` has timed out. Return whether to run the syscall now."""
         with self._lock:
             if self._is_decided.is_set():
@@ -51,7 +51,7 @@ class Breakpoint:
             seccomp.stop_thread(call.thread)
             self._is_decided.set()
         if not self.after:
-            seccomp.respond(listener, call, seccomp.RESTART)
+            call.respond(seccomp.RESTART)
         return self.after
 
     def wait(self) -> bool:

@@ -214,22 +214,22 @@ class SyscallInterceptor:
             if is_closed or has_hung_up:
                 return
             if ready and (call := seccomp.receive(listener)):
-                self._dispatch(listener, call)
-            self._release_due(listener)
+                self._dispatch(call)
+            self._release_due()
 
-    def _dispatch(self, listener: int, call: Syscall) -> None:
+    def _dispatch(self, call: Syscall) -> None:
         self._aio_errors.restore(call)
         if call.name in EXEC_CALLS:
             if self.stops_after_exec:
                 seccomp.stop_thread(call.thread)
-            seccomp.respond(listener, call)
+            call.respond()
         elif call.name in seccomp.SIGNAL_CALLS:
             self._note_signal(call)
-            seccomp.respond(listener, call)
+            call.respond()
         elif point := self._breakpoint_of(call):
             self._held[call.thread] = (point, call)
         else:
-            self._handle(listener, call)
+            self._handle(call)
 
     def _note_signal(self, call: Syscall) -> None:
         if os.fsencode(launcher.__file__) in proc.read(f"{call.thread}/cmdline"):
@@ -255,48 +255,48 @@ class SyscallInterceptor:
             return point
         return self._watcher.breakpoint_at(call) if self._watcher else None
 
-    def _handle(self, listener: int, call: Syscall) -> None:
+    def _handle(self, call: Syscall) -> None:
         if self.space is not None and self.space.refuses(call):
             self.hits["full"] += 1
             written = self.space.write_what_fits(call)
             if written:
-                seccomp.skip(listener, call, written)
+                call.skip(written)
             else:
-                seccomp.respond(listener, call, errno.ENOSPC)
+                call.respond(errno.ENOSPC)
         elif datagram := self._filtered_datagram(call):
             drops, length = datagram
             if drops():
-                seccomp.skip(listener, call, length)
+                call.skip(length)
             else:
-                seccomp.respond(listener, call)
+                call.respond()
         elif call.name in ADDRESSED_CALLS:
-            error = self._handle_addresses(listener, call)
-            seccomp.respond(listener, call, error)
+            error = self._handle_addresses(call)
+            call.respond(error)
         elif call.name == "shutdown":
             self._report_half_close(call)
-            seccomp.respond(listener, call)
+            call.respond()
         elif self.extra_s or self.fails_next:
             try:
-                self._handle_on_faulty_disk(listener, call)
+                self._handle_on_faulty_disk(call)
             except UNREADABLE:
-                self._allow(listener, call)
+                self._allow(call)
         else:
-            self._allow(listener, call)
+            self._allow(call)
 
-    def _allow(self, listener: int, call: Syscall) -> None:
+    def _allow(self, call: Syscall) -> None:
         """Let the call run, unless it is in `REFUSED`. Record it first, or the next write could count as synced."""
         if self._recorder and seccomp.is_always_intercepted(call):
             self._recorder.record(call)
         try:
-            result = self._follow_synchronous_files(listener, call)
+            result = self._follow_synchronous_files(call)
         except UNREADABLE:
             result = None
         if result is None:
-            seccomp.respond(listener, call, REFUSED.get(call.name, 0))
+            call.respond(REFUSED.get(call.name, 0))
         else:
-            seccomp.skip(listener, call, result)
+            call.skip(result)
 
-    def _follow_synchronous_files(self, listener: int, call: Syscall) -> int | None:
+    def _follow_synchronous_files(self, call: Syscall) -> int | None:
         """If the call opens an O_SYNC or O_DSYNC data file, open it for the caller and return the result, else None."""
         if not self._synced or not self._data:
             return None
@@ -304,7 +304,7 @@ class SyscallInterceptor:
             self._synced.not_followed["a duplicated O_SYNC descriptor"] = "writes to it are not delayed or failed"
         if not synchronous.is_synchronous_open(call, self._data):
             return None
-        result = synchronous.open_for_caller(listener, call)
+        result = synchronous.open_for_caller(call)
         if result is None:
             self._synced.not_followed["an O_SYNC file that the bench cannot open"] = "writes are not delayed or failed"
         return result
@@ -325,7 +325,7 @@ class SyscallInterceptor:
                 return drops, length
         return None
 
-    def _handle_addresses(self, listener: int, call: Syscall) -> int:
+    def _handle_addresses(self, call: Syscall) -> int:
         """Redirect or note the destinations of a call. Return the errno to fail it with, or 0."""
         try:
             memory = os.open(f"/proc/{call.thread}/mem", os.O_RDWR)
@@ -337,7 +337,7 @@ class SyscallInterceptor:
             return 0
         try:
             # The caller may have exited before the open, and its thread ID been reused.
-            if seccomp.is_pending(listener, call):
+            if call.is_pending():
                 for pointer, length in _address_buffers(call, memory):
                     sockaddr = os.pread(memory, min(length, MAX_SOCKADDR_BYTES), pointer)
                     self._route(call, memory, pointer, sockaddr)
@@ -392,43 +392,43 @@ class SyscallInterceptor:
 
     # Slow and failing disks
 
-    def _handle_on_faulty_disk(self, listener: int, call: Syscall) -> None:
+    def _handle_on_faulty_disk(self, call: Syscall) -> None:
         if call.name in FSYNC_CALLS:
             if self.fails_next and (not self._recorder or self._recorder.record_failure(call)):
-                self._fail(listener, call)
+                self._fail(call)
             else:
                 self._delay(call)
         elif self._data and synchronous.is_synchronous_write(call, self._data):
             if self.fails_next:
-                self._fail(listener, call)  # It writes nothing, so the tracker has nothing to drop.
+                self._fail(call)  # It writes nothing, so the tracker has nothing to drop.
             else:
                 self._delay(call)
         elif self._data and (requests := synchronous.disk_requests(call, self._data)):
-            self._handle_aio(listener, call, requests)
+            self._handle_aio(call, requests)
         elif self._data and synchronous.waits_for_journal(call, self._data):
             self._delay(call, is_hit=False)  # A hit is evidence that the node has waited for its data.
         else:
-            self._allow(listener, call)
+            self._allow(call)
 
-    def _handle_aio(self, listener: int, call: Syscall, requests: list[AioRequest]) -> None:
+    def _handle_aio(self, call: Syscall, requests: list[AioRequest]) -> None:
         if self.fails_next:
-            self._aio_errors.inject(listener, call, requests[0], errno.EIO)
+            self._aio_errors.inject(call, requests[0], errno.EIO)
             self.fails_next = False
             self.hits["failed"] += 1
-            self._allow(listener, call)
+            self._allow(call)
         elif all(request.flags & RWF_NOWAIT for request in requests):
             # A delay would stall an event loop. The program repeats these requests in a thread that may block.
             for request in requests:
-                self._aio_errors.inject(listener, call, request, errno.EAGAIN)
-            self._allow(listener, call)
+                self._aio_errors.inject(call, request, errno.EAGAIN)
+            self._allow(call)
         else:
             self._delay(call)
 
-    def _fail(self, listener: int, call: Syscall) -> None:
+    def _fail(self, call: Syscall) -> None:
         # Count first: a client can see the failure, and end the fault, before this thread runs again.
         self.fails_next = False
         self.hits["failed"] += 1
-        was_delivered = seccomp.respond(listener, call, errno.EIO)
+        was_delivered = call.respond(errno.EIO)
         if not was_delivered:  # An interrupted call is restarted.
             self.fails_next = True
             self.hits["failed"] -= 1
@@ -444,21 +444,21 @@ class SyscallInterceptor:
                 until_s = previous_s  # Otherwise frequent signals would starve the call.
         self._delayed[call.thread] = (until_s, call)
 
-    def _release_due(self, listener: int) -> None:
+    def _release_due(self) -> None:
         now_s = time.monotonic()
         for thread, (point, call) in list(self._held.items()):
             if point.due_s <= now_s:
                 del self._held[thread]
-                if not seccomp.is_pending(listener, call):
+                if not call.is_pending():
                     continue
                 self.own_signals.add(signal.SIGSTOP)
-                runs_now = point.stop(listener, call)
+                runs_now = point.stop(call)
                 if runs_now:
-                    self._handle(listener, call)
+                    self._handle(call)
         for thread, (until_s, call) in list(self._delayed.items()):
             if until_s <= now_s:
                 del self._delayed[thread]
-                self._allow(listener, call)
+                self._allow(call)
 
 
 def _address_buffers(call: Syscall, memory: int) -> list[tuple[int, int]]:

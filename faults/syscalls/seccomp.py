@@ -196,10 +196,39 @@ FLAG_CONTINUE = 1
 class Syscall(NamedTuple):
     """An intercepted system call that awaits a response."""
 
+    listener: int
+    """The descriptor from `install` on which the call has arrived."""
     id: int
     thread: int
     name: str
     arguments: tuple[int, ...]
+
+    def is_pending(self) -> bool:
+        """Return whether the call still awaits a response. If not, its thread ID may have been reused."""
+        return self._send_if_pending(IS_VALID, struct.pack("=Q", self.id))
+
+    def respond(self, error: int = 0) -> bool:
+        """Let the call proceed, or fail it with `error`. Return False if the caller was interrupted or killed."""
+        return self._send_if_pending(SEND, RESPONSE.pack(self.id, 0, -error, 0 if error else FLAG_CONTINUE))
+
+    def skip(self, result: int) -> None:
+        """Make the call return `result` without running it."""
+        self._send_if_pending(SEND, RESPONSE.pack(self.id, result, 0, 0))
+
+    def _send_if_pending(self, command: int, request: bytes) -> bool:
+        try:
+            fcntl.ioctl(self.listener, command, request)
+        except FileNotFoundError:
+            return False
+        return True
+
+    def add_descriptor(self, file: int, flags: int, number: int | None = None) -> int:
+        """Duplicate the descriptor `file` into the calling process, as `number` if given, and return its number there.
+
+        Of the `flags`, only O_CLOEXEC applies. Raises OSError.
+        """
+        request = struct.pack("=QIIII", self.id, number is not None, file, number or 0, flags & os.O_CLOEXEC)
+        return int(fcntl.ioctl(self.listener, ADD_DESCRIPTOR, bytearray(request)))
 
 
 class _Program(ctypes.Structure):
@@ -313,36 +342,4 @@ def receive(listener: int) -> Syscall | None:
     except FileNotFoundError:
         return None
     call_id, thread, _, number, _, _, *arguments = NOTIFICATION.unpack(notification)
-    return Syscall(call_id, thread, _architecture().names[number], tuple(arguments))
-
-
-def is_pending(listener: int, call: Syscall) -> bool:
-    """Return whether the call is still pending. If not, its thread ID may have been reused."""
-    return _send_if_pending(listener, IS_VALID, struct.pack("=Q", call.id))
-
-
-def respond(listener: int, call: Syscall, error: int = 0) -> bool:
-    """Let the call proceed, or fail it with `error`. Return False if the caller was interrupted or killed."""
-    return _send_if_pending(listener, SEND, RESPONSE.pack(call.id, 0, -error, 0 if error else FLAG_CONTINUE))
-
-
-def skip(listener: int, call: Syscall, result: int) -> None:
-    """Make the call return `result` without running it."""
-    _send_if_pending(listener, SEND, RESPONSE.pack(call.id, result, 0, 0))
-
-
-def _send_if_pending(listener: int, command: int, request: bytes) -> bool:
-    try:
-        fcntl.ioctl(listener, command, request)
-    except FileNotFoundError:
-        return False
-    return True
-
-
-def add_descriptor(listener: int, call: Syscall, file: int, flags: int, number: int | None = None) -> int:
-    """Duplicate the descriptor `file` into the intercepted process, as `number` if given, and return its number there.
-
-    Of the `flags`, only O_CLOEXEC applies. Raises OSError.
-    """
-    request = struct.pack("=QIIII", call.id, number is not None, file, number or 0, flags & os.O_CLOEXEC)
-    return int(fcntl.ioctl(listener, ADD_DESCRIPTOR, bytearray(request)))
+    return Syscall(listener, call_id, thread, _architecture().names[number], tuple(arguments))

@@ -73,7 +73,7 @@ def is_synchronous_open(call: Syscall, data: Path) -> bool:
     return path.is_relative_to(data) and (path.is_file() or not path.exists())
 
 
-def open_for_caller(listener: int, call: Syscall) -> int | None:
+def open_for_caller(call: Syscall) -> int | None:
     """Open a file on behalf of the intercepted process, and return the syscall's result: a descriptor or -errno.
 
     Returns None if the process must run the syscall itself. Raises OSError.
@@ -92,7 +92,7 @@ def open_for_caller(listener: int, call: Syscall) -> int | None:
     flags, mode, *_ = call.arguments[1:] if call.name == "open" else call.arguments[2:]
     mode &= 0o7777 & ~int(status_field(call, "Umask"), 8)
     path = opened_path(call)
-    if not seccomp.is_pending(listener, call):  # The caller may have been killed while its call was held.
+    if not call.is_pending():  # The caller may have been killed while its call was held.
         raise ProcessLookupError("the caller has exited")
     is_new = not path.exists()
     try:
@@ -104,6 +104,6 @@ def open_for_caller(listener: int, call: Syscall) -> int | None:
     try:
         if is_new:  # The bench's own umask has applied too.
             os.fchmod(file, mode)
-        return seccomp.add_descriptor(listener, call, file, flags, free[0])
+        return call.add_descriptor(file, flags, free[0])
     finally:
         os.close(file)

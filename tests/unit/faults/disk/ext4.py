@@ -43,7 +43,7 @@ class Program:
         numbers = [
             ctypes.addressof(paths[argument]) if isinstance(argument, str) else argument for argument in arguments
         ]
-        self.recorder.record(Syscall(0, threading.get_native_id(), name, (*numbers, *[0] * (6 - len(numbers)))))
+        self.recorder.record(Syscall(-1, 0, threading.get_native_id(), name, (*numbers, *[0] * (6 - len(numbers)))))
         return int(getattr(LIBC, name)(*map(ctypes.c_long, numbers)))
 
     def run(self, call: str, name: str = "", *rest: str) -> None:
@@ -68,7 +68,7 @@ class Program:
                 self.call("msync", pages, sizes[1], MS_SYNC)
                 self.call("munmap", pages, sizes[1])
             case "sync" | "fsync" | "fdatasync":  # A real one would only wait for this machine's disk.
-                self.recorder.record(Syscall(0, threading.get_native_id(), call, (file, 0, 0, 0, 0, 0)))
+                self.recorder.record(Syscall(-1, 0, threading.get_native_id(), call, (file, 0, 0, 0, 0, 0)))
             case _:
                 self.call(call.replace("remove", "unlink"), name, *rest or [0o755])
 
