@@ -23,10 +23,10 @@ from faults.disk.tracked_file import BLOCK_BYTES, STAT_BLOCK_BYTES, round_up
 from faults.syscalls.pidfd import PIDFD_GETFD, pidfd_open
 from faults.syscalls.seccomp import WRITE_CALLS, Syscall
 from faults.syscalls.syscall_files import (
-    AT_FDCWD,
+    BY_NAME,
     UNREADABLE,
     descriptor_path,
-    named_path,
+    named_paths,
     open_flags,
     position_and_flags,
     read_memory,
@@ -35,9 +35,6 @@ from faults.syscalls.syscall_files import (
     status_field,
 )
 
-CREATING: Mapping[str, int] = {"mkdir": 0, "symlink": 1, "link": 1, "creat": 0, "open": 0}
-CREATING_AT: Mapping[str, int] = {"mkdirat": 1, "symlinkat": 2, "linkat": 3, "openat": 1, "openat2": 1}
-"""The position of the new name among a call's arguments. In `CREATING_AT`, its folder's descriptor precedes it."""
 WRITING: Mapping[str, int] = {
     **dict.fromkeys((*WRITE_CALLS, "sendfile", "fallocate"), 0),
     **dict.fromkeys(("copy_file_range", "splice"), 2),
@@ -119,10 +116,9 @@ class DiskSpace:
         if call.name in WRITING:
             file = descriptor_path(call, call.arguments[WRITING[call.name]])
             return self._holds(file.readlink()) and stat.S_ISREG(file.stat().st_mode) and _allocates(call, file)
-        position = CREATING_AT.get(call.name, CREATING.get(call.name))
-        if position is None:
+        if BY_NAME.get(call.name) not in ("create", "link", "mkdir"):
             return False
-        path = _path(call, position)
+        path = Path(os.path.realpath(named_paths(call)[-1]))
         if not self._holds(path):
             return False
         if call.name.startswith(("open", "creat")):
@@ -229,9 +225,3 @@ def _is_allocated(file: Path, offset: int, length: int) -> bool:
                 return False
             offset = start + extent_bytes
     return True
-
-
-def _path(call: Syscall, position: int) -> Path:
-    """Return the resolved path in the syscall's argument number `position`."""
-    folder = call.arguments[position - 1] if call.name in CREATING_AT else AT_FDCWD
-    return Path(os.path.realpath(named_path(call, folder, call.arguments[position])))

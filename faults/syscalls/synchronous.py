@@ -20,8 +20,8 @@ from faults.syscalls.syscall_files import (
     descriptor_path,
     descriptors_folder,
     kind_and_paths,
+    named_paths,
     open_flags,
-    opened_path,
     position_and_flags,
     status_field,
 )
@@ -69,7 +69,7 @@ def is_synchronous_open(call: Syscall, data: Path) -> bool:
     flags = open_flags(call) if call.name.startswith("open") else 0
     if not flags & O_DSYNC or not flags & (os.O_WRONLY | os.O_RDWR):
         return False
-    path = Path(os.path.realpath(opened_path(call)))
+    path = Path(os.path.realpath(named_paths(call)[0]))
     return path.is_relative_to(data) and (path.is_file() or not path.exists())
 
 
@@ -91,7 +91,7 @@ def open_for_caller(call: Syscall) -> int | None:
         return None
     flags, mode, *_ = call.arguments[1:] if call.name == "open" else call.arguments[2:]
     mode &= 0o7777 & ~int(status_field(call, "Umask"), 8)
-    path = opened_path(call)
+    (path,) = named_paths(call)
     if not call.is_pending():  # The caller may have been killed while its call was held.
         raise ProcessLookupError("the caller has exited")
     is_new = not path.exists()

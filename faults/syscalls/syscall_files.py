@@ -194,7 +194,7 @@ class SyncRecorder:
             raise OSError("an O_TMPFILE file has no name")
         if call.thread in self._opening:  # The previous file was deleted or never created.
             os.close(self._opening.pop(call.thread).folder)
-        path = opened_path(call)
+        (path,) = named_paths(call)
         if flags & os.O_CREAT and flags & os.O_EXCL and os.path.lexists(path):  # The call fails.
             return
         parent = os.open(path.parent, os.O_PATH)
@@ -238,11 +238,7 @@ def _allows_writing(descriptor: Path) -> bool:
 def kind_and_paths(call: Syscall) -> tuple[str, list[Path]]:
     """Return the call's kind, such as "rename", or "", and its files' real paths, or none if it changes nothing."""
     if call.name == "msync":
-        files = synced_files(call)
-        if not files:
-            return "sync", []
-        first_path, _ = files[0]
-        return "sync", [first_path.resolve()]
+        return "sync", [path.resolve() for path, _ in synced_files(call)[:1]]
     if call.name in BY_DESCRIPTOR:
         return BY_DESCRIPTOR[call.name], [descriptor_path(call, call.arguments[0]).readlink()]
     if call.name in BY_NAME:
@@ -252,16 +248,10 @@ def kind_and_paths(call: Syscall) -> tuple[str, list[Path]]:
 
 def _kind_and_named_paths(call: Syscall) -> tuple[str, list[Path]]:
     kind = BY_NAME[call.name]
-    is_symlink = call.name.startswith("symlink")
-    has_folders = call.name.endswith(("at", "at2")) and call.name != "creat"
-    # The first argument of a symlink is its content.
-    first, second, third, fourth, *_ = call.arguments[1:] if is_symlink else call.arguments
-    names = [(first, second), (third, fourth)] if has_folders else [(AT_FDCWD, first), (AT_FDCWD, second)]
-    count = 2 if kind in ("rename", "link") else 1
-    given = (named_path(call, folder, pointer) for folder, pointer in names[:count])
-    paths = [Path(os.path.realpath(path.parent), path.name) for path in given]  # The file itself may be a link.
+    # Only the folder is resolved, because the file itself may be a link.
+    paths = [Path(os.path.realpath(path.parent), path.name) for path in named_paths(call)]
     exists = os.path.lexists(paths[0])
-    if kind == "mkdir" or is_symlink:
+    if kind == "mkdir" or call.name.startswith("symlink"):
         changes = not exists
     elif kind != "create":
         changes = exists
@@ -284,12 +274,6 @@ def open_flags(call: Syscall) -> int:
     if call.name == "openat":
         return call.arguments[2]
     return read_number(call, call.arguments[2])
-
-
-def opened_path(call: Syscall) -> Path:
-    """Return a path to the file of `open`, `openat` or `openat2`. Raises OSError."""
-    folder, pointer, *_ = (AT_FDCWD, *call.arguments) if call.name == "open" else call.arguments
-    return named_path(call, folder, pointer)
 
 
 def aio_requests(call: Syscall) -> Iterator[AioRequest]:
@@ -324,19 +308,26 @@ def descriptors_folder(call: Syscall) -> Path:
     return Path(f"/proc/{call.thread}/fd")
 
 
-def named_path(call: Syscall, folder: int, pointer: int) -> Path:
-    """Return a path for the name at `pointer`, relative to the caller's descriptor `folder`. Raises OSError."""
+def named_paths(call: Syscall) -> list[Path]:
+    """Return a path for each file name in the arguments: two for a rename or a hard link, otherwise one."""
+    has_folders = call.name.endswith(("at", "at2")) and call.name != "creat"
+    # The first argument of a symlink is its content.
+    first, second, third, fourth, *_ = call.arguments[1:] if call.name.startswith("symlink") else call.arguments
+    names = [(first, second), (third, fourth)] if has_folders else [(AT_FDCWD, first), (AT_FDCWD, second)]
+    count = 2 if call.name.startswith(("rename", "link")) else 1
+    return [_named_path(call, folder, pointer) for folder, pointer in names[:count]]
+
+
+def _named_path(call: Syscall, folder: int, pointer: int) -> Path:
+    """Return a path for the name at `pointer`, relative to the caller's descriptor `folder`."""
     name = os.fsdecode(read_memory(call, pointer, PATH_MAX).partition(b"\0")[0])
     if name.startswith("/proc/self/"):
         return Path(name.replace("self", str(call.thread), 1))
-    folder &= INT_MASK
     if name.startswith("/"):
-        start = "root"
-    elif folder == AT_FDCWD:
-        start = "cwd"
-    else:
-        start = f"fd/{folder}"
-    return Path(f"/proc/{call.thread}/{start}/{name}")
+        return Path(f"/proc/{call.thread}/root/{name}")
+    if folder & INT_MASK == AT_FDCWD:
+        return Path(f"/proc/{call.thread}/cwd/{name}")
+    return descriptor_path(call, folder) / name
 
 
 def synced_files(call: Syscall) -> list[tuple[Path, range]]:
