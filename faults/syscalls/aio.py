@@ -14,18 +14,22 @@ import fcntl
 import os
 import select
 import struct
+from collections.abc import Iterator
+from typing import NamedTuple
 
-from faults.syscalls.seccomp import Syscall
-from faults.syscalls.syscall_files import (
-    IOCB_CMD_PWRITE,
-    RWF_NOWAIT,
-    UNREADABLE,
-    AioRequest,
-    aio_requests,
-    descriptor_path,
-    read_memory,
-    write_memory,
-)
+from faults.syscalls.seccomp import UNREADABLE, Syscall
+
+POINTER = struct.Struct("=Q")
+IOCB = struct.Struct("=12xIH2xI")
+"""The flags, operation and descriptor in a request of Linux AIO."""
+IOCB_CMD_PWRITE = 1
+IOCB_WRITES = (IOCB_CMD_PWRITE, 8)
+"""The second operation is IOCB_CMD_PWRITEV."""
+IOCB_SYNCS = (2, 3)
+"""The operations IOCB_CMD_FSYNC and IOCB_CMD_FDSYNC."""
+RWF_NOWAIT = 8
+MAX_IOCBS = 1 << 16
+"""The kernel's default limit on requests (fs.aio-max-nr)."""
 
 # Offsets in `struct iocb`
 FLAGS_OFFSET = 12
@@ -35,6 +39,28 @@ FLAGS = struct.Struct("=I")
 TARGET = struct.Struct("=H2xI")
 """A request's operation and descriptor."""
 HANGUP_DEADLINE_S = 1.0
+
+
+class AioRequest(NamedTuple):
+    """A `struct iocb` at `address` in the caller's memory."""
+
+    address: int
+    flags: int
+    operation: int
+    descriptor: int
+
+    @property
+    def is_sync(self) -> bool:
+        return self.operation in IOCB_SYNCS
+
+
+def aio_requests(call: Syscall) -> Iterator[AioRequest]:
+    """Yield the requests of an `io_submit`, and nothing for any other call. Raises OSError."""
+    if call.name == "io_submit":
+        _, count, pointers, *_ = call.arguments
+        packed = call.read_memory(pointers, POINTER.size * min(count, MAX_IOCBS))
+        for (pointer,) in POINTER.iter_unpack(packed):
+            yield AioRequest(pointer, *IOCB.unpack(call.read_memory(pointer, IOCB.size)))
 
 
 class AioErrors:
@@ -50,9 +76,9 @@ class AioErrors:
         """Rewrite `request` in the caller's memory, so that it completes with the errno `error`: EIO or EAGAIN."""
         operation = IOCB_CMD_PWRITE if request.is_sync else request.operation
         replacement = TARGET.pack(operation, self._failing_descriptor(call, error))
-        original = read_memory(call, request.address + TARGET_OFFSET, TARGET.size)
+        original = call.read_memory(request.address + TARGET_OFFSET, TARGET.size)
         flags = FLAGS.pack(request.flags & ~RWF_NOWAIT)  # `io_submit` rejects that flag for these files.
-        write_memory(call, request.address + FLAGS_OFFSET, flags + replacement)
+        call.write_memory(request.address + FLAGS_OFFSET, flags + replacement)
         self._redirected[request.address] = (call.thread, request.flags, original, replacement)
 
     def restore(self, call: Syscall) -> None:
@@ -62,15 +88,15 @@ class AioErrors:
                 is_resubmitted = any(request.address == address for request in aio_requests(call))
                 if thread == call.thread or is_resubmitted:
                     del self._redirected[address]
-                    if read_memory(call, address + TARGET_OFFSET, TARGET.size) == replacement:  # It may be reused.
-                        write_memory(call, address + TARGET_OFFSET, original)
+                    if call.read_memory(address + TARGET_OFFSET, TARGET.size) == replacement:  # It may be reused.
+                        call.write_memory(address + TARGET_OFFSET, original)
                         if not is_resubmitted:
-                            write_memory(call, address + FLAGS_OFFSET, FLAGS.pack(flags))
+                            call.write_memory(address + FLAGS_OFFSET, FLAGS.pack(flags))
 
     def _failing_descriptor(self, call: Syscall, error: int) -> int:
         with contextlib.suppress(KeyError, FileNotFoundError):
             descriptor, status = self._files[error]
-            if os.path.samestat(descriptor_path(call, descriptor).stat(), status):
+            if os.path.samestat(call.descriptor_path(descriptor).stat(), status):
                 return descriptor
         file = _open_hung_up_terminal() if error == errno.EIO else _open_full_pipe()
         try:

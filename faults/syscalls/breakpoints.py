@@ -14,8 +14,8 @@ from faults import stalls
 from faults.disk.file_syscalls import FileSyscall
 from faults.processes import proc
 from faults.syscalls import seccomp
-from faults.syscalls.seccomp import Syscall
-from faults.syscalls.syscall_files import UNREADABLE, kind_and_paths
+from faults.syscalls.seccomp import UNREADABLE, Syscall
+from faults.syscalls.syscall_files import kind_and_paths
 from faults.unpatched import time
 
 HOLD_S = 0.25

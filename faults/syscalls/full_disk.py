@@ -21,19 +21,8 @@ from pathlib import Path
 
 from faults.disk.tracked_file import BLOCK_BYTES, STAT_BLOCK_BYTES, round_up
 from faults.syscalls.pidfd import PIDFD_GETFD, pidfd_open
-from faults.syscalls.seccomp import WRITE_CALLS, Syscall
-from faults.syscalls.syscall_files import (
-    BY_NAME,
-    UNREADABLE,
-    descriptor_path,
-    named_paths,
-    open_flags,
-    position_and_flags,
-    read_memory,
-    read_number,
-    read_vectors,
-    status_field,
-)
+from faults.syscalls.seccomp import UNREADABLE, WRITE_CALLS, Syscall
+from faults.syscalls.syscall_files import BY_NAME, position_and_flags
 
 WRITING: Mapping[str, int] = {
     **dict.fromkeys((*WRITE_CALLS, "sendfile", "fallocate"), 0),
@@ -94,7 +83,7 @@ class DiskSpace:
 
     def _fitting_bytes(self, call: Syscall) -> int:
         """Return how many bytes of a write still succeed on the full disk, as a short write."""
-        file = descriptor_path(call, call.arguments[0])
+        file = call.descriptor_path(call.arguments[0])
         offset, length = _place(call, file)
         size = file.stat().st_size
         end = offset
@@ -114,11 +103,11 @@ class DiskSpace:
 
     def _needs_space(self, call: Syscall) -> bool:
         if call.name in WRITING:
-            file = descriptor_path(call, call.arguments[WRITING[call.name]])
+            file = call.descriptor_path(call.arguments[WRITING[call.name]])
             return self._holds(file.readlink()) and stat.S_ISREG(file.stat().st_mode) and _allocates(call, file)
         if BY_NAME.get(call.name) not in ("create", "link", "mkdir"):
             return False
-        path = Path(os.path.realpath(named_paths(call)[-1]))
+        path = Path(os.path.realpath(call.named_paths()[-1]))
         if not self._holds(path):
             return False
         if call.name.startswith(("open", "creat")):
@@ -131,7 +120,7 @@ class DiskSpace:
 
 
 def _creates_file(call: Syscall, path: Path) -> bool:
-    flags = open_flags(call)
+    flags = call.open_flags()
     if flags & os.O_TMPFILE == os.O_TMPFILE:
         return True
     return bool(flags & os.O_CREAT) and not path.exists()
@@ -159,8 +148,8 @@ def _place(call: Syscall, file: Path) -> tuple[int, int]:
 def _write_part(call: Syscall, length: int) -> int:
     """Perform the first `length` bytes of the intercepted write on the caller's own descriptor. Return the count."""
     descriptor, pointer, count, offset, _, flags = call.arguments
-    buffers = read_vectors(call, pointer, count) if "writev" in call.name else [(pointer, count)]
-    data = b"".join(read_memory(call, start, min(size, length)) for start, size in buffers)[:length]
+    buffers = call.read_vectors(pointer, count) if "writev" in call.name else [(pointer, count)]
+    data = b"".join(call.read_memory(start, min(size, length)) for start, size in buffers)[:length]
     has_offset = call.name.startswith("pwrite") and offset != CURRENT_OFFSET
     shared = _duplicate(call, descriptor)
     try:
@@ -171,7 +160,7 @@ def _write_part(call: Syscall, length: int) -> int:
 
 def _duplicate(call: Syscall, descriptor: int) -> int:
     """Return a duplicate of the caller's descriptor, or -1 if the kernel refuses one."""
-    process = pidfd_open(int(status_field(call, "Tgid")))
+    process = pidfd_open(int(call.status_field("Tgid")))
     try:
         return int(ctypes.CDLL(None).syscall(PIDFD_GETFD, process, descriptor, 0))
     finally:
@@ -186,21 +175,21 @@ def _written_range(call: Syscall) -> tuple[int, int]:
         return offset, _readable_bytes(call, second, third, fourth)
     if call.name in ("copy_file_range", "splice"):
         if fourth:
-            offset = read_number(call, fourth)
+            offset = call.read_number(fourth)
         return offset, _readable_bytes(call, first, second, fifth)
     if "writev" in call.name:
-        return offset, sum(length for _, length in read_vectors(call, second, third))
+        return offset, sum(length for _, length in call.read_vectors(second, third))
     return offset, third
 
 
 def _readable_bytes(call: Syscall, descriptor: int, offset_pointer: int, length: int) -> int:
     """Return how many of `length` bytes the source of a copy has left. Programs often ask for far more."""
-    source = descriptor_path(call, descriptor)
+    source = call.descriptor_path(descriptor)
     status = source.stat()
     if not stat.S_ISREG(status.st_mode):
         return length
     if offset_pointer:
-        offset = read_number(call, offset_pointer)
+        offset = call.read_number(offset_pointer)
     else:
         offset, _ = position_and_flags(source)
     return max(0, min(length, status.st_size - offset))

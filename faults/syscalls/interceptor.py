@@ -62,20 +62,11 @@ from faults.network.sockets import (
 from faults.processes import launcher, proc
 from faults.processes.supervisor import descendants
 from faults.syscalls import seccomp, synchronous
-from faults.syscalls.aio import AioErrors
+from faults.syscalls.aio import RWF_NOWAIT, AioErrors, AioRequest
 from faults.syscalls.breakpoints import Breakpoint, FileWatcher
 from faults.syscalls.full_disk import DiskSpace
-from faults.syscalls.seccomp import Syscall
-from faults.syscalls.syscall_files import (
-    FSYNC_CALLS,
-    REFUSED,
-    RWF_NOWAIT,
-    UNREADABLE,
-    AioRequest,
-    SyncRecorder,
-    read_memory,
-    read_vectors,
-)
+from faults.syscalls.seccomp import UNREADABLE, Syscall
+from faults.syscalls.syscall_files import FSYNC_CALLS, REFUSED, SyncRecorder
 from faults.unpatched import time
 
 ADDRESSED_CALLS = ("connect", "sendto", "sendmsg", "sendmmsg")
@@ -478,9 +469,9 @@ def _datagram(call: Syscall) -> tuple[bytes, int]:
     """Return the destination's sockaddr and the number of bytes of a `sendto` or `sendmsg`. Raises OSError."""
     _, pointer, length, _, name, name_bytes = call.arguments
     if call.name == "sendmsg":
-        name, name_bytes, vectors, count = MESSAGE_START.unpack(read_memory(call, pointer, MESSAGE_START.size))
-        length = sum(size for _, size in read_vectors(call, vectors, count))
-    return read_memory(call, name, min(name_bytes, MAX_SOCKADDR_BYTES)), length
+        name, name_bytes, vectors, count = MESSAGE_START.unpack(call.read_memory(pointer, MESSAGE_START.size))
+        length = sum(size for _, size in call.read_vectors(vectors, count))
+    return call.read_memory(name, min(name_bytes, MAX_SOCKADDR_BYTES)), length
 
 
 def redirect_sockaddr(sockaddr: bytes, dial: Mapping[Address, Address]) -> bytes:

@@ -13,6 +13,7 @@ import signal
 import socket
 import struct
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import NamedTuple
 
 from faults.host import host
@@ -192,9 +193,21 @@ RESPONSE = struct.Struct("=QqiI")
 FLAG_CONTINUE = 1
 """The flag of a response that lets the call run."""
 
+UNREADABLE = (OSError, OverflowError, struct.error)
+"""The errors in reading a call's arguments: the caller is gone, or the kernel will reject them."""
+INT_MASK = 0xFFFFFFFF
+"""A descriptor is a C int, so the upper half of its argument is undefined."""
+AT_FDCWD = -100 & INT_MASK
+"""The descriptor that stands for the working folder."""
+PATH_MAX = 4096
+IOVEC = struct.Struct("=QQ")
+"""A buffer's pointer and length."""
+IOV_MAX = 1024
+"""The kernel rejects a call with more buffers."""
+
 
 class Syscall(NamedTuple):
-    """An intercepted system call that awaits a response."""
+    """An intercepted system call that awaits a response, with access to the calling process through /proc."""
 
     listener: int
     """The descriptor from `install` on which the call has arrived."""
@@ -229,6 +242,74 @@ class Syscall(NamedTuple):
         """
         request = struct.pack("=QIIII", self.id, number is not None, file, number or 0, flags & os.O_CLOEXEC)
         return int(fcntl.ioctl(self.listener, ADD_DESCRIPTOR, bytearray(request)))
+
+    # The caller's files and memory. Reading them can raise one of `UNREADABLE`.
+
+    def descriptor_path(self, descriptor: int) -> Path:
+        """Return the /proc/PID/fd path of the calling process's `descriptor`."""
+        return Path(f"/proc/{self.thread}/fd/{descriptor & INT_MASK}")
+
+    def descriptors_folder(self) -> Path:
+        return Path(f"/proc/{self.thread}/fd")
+
+    def named_paths(self) -> list[Path]:
+        """Return a path for each file name in the arguments: two for a rename or a hard link, otherwise one."""
+        has_folders = self.name.endswith(("at", "at2")) and self.name != "creat"
+        # The first argument of a symlink is its content.
+        first, second, third, fourth, *_ = self.arguments[1:] if self.name.startswith("symlink") else self.arguments
+        names = [(first, second), (third, fourth)] if has_folders else [(AT_FDCWD, first), (AT_FDCWD, second)]
+        count = 2 if self.name.startswith(("rename", "link")) else 1
+        return [self._named_path(folder, pointer) for folder, pointer in names[:count]]
+
+    def _named_path(self, folder: int, pointer: int) -> Path:
+        """Return a path for the name at `pointer`, relative to the caller's descriptor `folder`."""
+        name = os.fsdecode(self.read_memory(pointer, PATH_MAX).partition(b"\0")[0])
+        if name.startswith("/proc/self/"):
+            return Path(name.replace("self", str(self.thread), 1))
+        if name.startswith("/"):
+            return Path(f"/proc/{self.thread}/root/{name}")
+        if folder & INT_MASK == AT_FDCWD:
+            return Path(f"/proc/{self.thread}/cwd/{name}")
+        return self.descriptor_path(folder) / name
+
+    def open_flags(self) -> int:
+        """Return the flags of `creat`, `open`, `openat` or `openat2`."""
+        if self.name == "creat":
+            return os.O_CREAT | os.O_TRUNC
+        if self.name == "open":
+            return self.arguments[1]
+        if self.name == "openat":
+            return self.arguments[2]
+        return self.read_number(self.arguments[2])
+
+    def status_field(self, name: str) -> str:
+        """Return the field `name`, such as "Umask", of the caller's /proc/PID/status."""
+        _, found, rest = os.fsdecode(Path(f"/proc/{self.thread}/status").read_bytes()).partition(f"\n{name}:")
+        if not found:
+            raise ProcessLookupError("the caller has exited")
+        return rest.split()[0]
+
+    def read_number(self, pointer: int) -> int:
+        """Return the 64-bit number at `pointer` in the caller's memory."""
+        return int.from_bytes(self.read_memory(pointer, 8), "little")
+
+    def read_vectors(self, pointer: int, count: int) -> list[tuple[int, int]]:
+        """Return the pointer and the length of each buffer in the caller's array of `struct iovec`."""
+        packed = self.read_memory(pointer, IOVEC.size * min(count, IOV_MAX))
+        return list(IOVEC.iter_unpack(packed))
+
+    def read_memory(self, pointer: int, length: int) -> bytes:
+        """Return up to `length` bytes of the caller's memory."""
+        with Path(f"/proc/{self.thread}/mem").open("rb", buffering=0) as memory:
+            data = os.pread(memory.fileno(), length, pointer)
+        if length and not data:
+            raise ProcessLookupError("the caller has exited")
+        return data
+
+    def write_memory(self, pointer: int, data: bytes) -> None:
+        """Overwrite a part of the caller's memory."""
+        with Path(f"/proc/{self.thread}/mem").open("r+b", buffering=0) as memory:
+            os.pwrite(memory.fileno(), data, pointer)
 
 
 class _Program(ctypes.Structure):

@@ -12,32 +12,22 @@ import resource
 from pathlib import Path
 
 from faults.syscalls import seccomp
+from faults.syscalls.aio import IOCB_WRITES, AioRequest, aio_requests
 from faults.syscalls.seccomp import O_DIRECT, O_DSYNC, RWF_DSYNC, RWF_SYNC, SYNCHRONOUS_DESCRIPTORS, Syscall
-from faults.syscalls.syscall_files import (
-    IOCB_WRITES,
-    AioRequest,
-    aio_requests,
-    descriptor_path,
-    descriptors_folder,
-    kind_and_paths,
-    named_paths,
-    open_flags,
-    position_and_flags,
-    status_field,
-)
+from faults.syscalls.syscall_files import kind_and_paths, position_and_flags
 
 
 def is_synchronous_write(call: Syscall, data: Path) -> bool:
     """Return whether the syscall is a synchronous write, as with O_DSYNC, to a file under `data`. Raises OSError."""
     flags = call.arguments[5] if call.name == "pwritev2" else 0
-    return call.name in seccomp.WRITE_CALLS and _waits(descriptor_path(call, call.arguments[0]), flags, O_DSYNC, data)
+    return call.name in seccomp.WRITE_CALLS and _waits(call.descriptor_path(call.arguments[0]), flags, O_DSYNC, data)
 
 
 def is_synchronous_duplication(call: Syscall, data: Path) -> bool:
     """Return whether the call duplicates the descriptor of an O_DSYNC file under `data`. Raises OSError."""
     is_fcntl_dup = call.name == "fcntl" and call.arguments[1] in (fcntl.F_DUPFD, fcntl.F_DUPFD_CLOEXEC)
     duplicates = is_fcntl_dup or call.name in seccomp.DUP_CALLS
-    return duplicates and _waits(descriptor_path(call, call.arguments[0]), 0, O_DSYNC, data)
+    return duplicates and _waits(call.descriptor_path(call.arguments[0]), 0, O_DSYNC, data)
 
 
 def disk_requests(call: Syscall, data: Path) -> list[AioRequest]:
@@ -46,7 +36,7 @@ def disk_requests(call: Syscall, data: Path) -> list[AioRequest]:
     for request in aio_requests(call):
         if request.is_sync or request.operation in IOCB_WRITES:
             flags = RWF_SYNC if request.is_sync else request.flags
-            if _waits(descriptor_path(call, request.descriptor), flags, O_DSYNC | O_DIRECT, data):
+            if _waits(call.descriptor_path(request.descriptor), flags, O_DSYNC | O_DIRECT, data):
                 requests.append(request)
     return requests
 
@@ -66,10 +56,10 @@ def waits_for_journal(call: Syscall, data: Path) -> bool:
 
 def is_synchronous_open(call: Syscall, data: Path) -> bool:
     """Return whether the call opens a regular file in `data` for synchronous writes. Raises OSError."""
-    flags = open_flags(call) if call.name.startswith("open") else 0
+    flags = call.open_flags() if call.name.startswith("open") else 0
     if not flags & O_DSYNC or not flags & (os.O_WRONLY | os.O_RDWR):
         return False
-    path = Path(os.path.realpath(named_paths(call)[0]))
+    path = Path(os.path.realpath(call.named_paths()[0]))
     return path.is_relative_to(data) and (path.is_file() or not path.exists())
 
 
@@ -78,7 +68,7 @@ def open_for_caller(call: Syscall) -> int | None:
 
     Returns None if the process must run the syscall itself. Raises OSError.
     """
-    folder = descriptors_folder(call)
+    folder = call.descriptors_folder()
     used = {int(path.name) for path in folder.iterdir()}
     is_crowded = len(used) > SYNCHRONOUS_DESCRIPTORS.start // 2  # Another thread might take the number meanwhile.
     is_other_user = folder.stat().st_uid != os.geteuid()
@@ -90,8 +80,8 @@ def open_for_caller(call: Syscall) -> int | None:
     if not free:
         return None
     flags, mode, *_ = call.arguments[1:] if call.name == "open" else call.arguments[2:]
-    mode &= 0o7777 & ~int(status_field(call, "Umask"), 8)
-    (path,) = named_paths(call)
+    mode &= 0o7777 & ~int(call.status_field("Umask"), 8)
+    (path,) = call.named_paths()
     if not call.is_pending():  # The caller may have been killed while its call was held.
         raise ProcessLookupError("the caller has exited")
     is_new = not path.exists()

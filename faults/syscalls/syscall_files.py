@@ -5,37 +5,15 @@ import errno
 import mmap
 import os
 import stat
-import struct
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
 from faults.disk.power_loss import SyncTracker
 from faults.disk.tracked_file import WHOLE_FILE, round_up
-from faults.syscalls.seccomp import O_DSYNC, RWF_DSYNC, RWF_SYNC, Syscall
+from faults.syscalls.aio import aio_requests
+from faults.syscalls.seccomp import INT_MASK, O_DSYNC, RWF_DSYNC, RWF_SYNC, UNREADABLE, Syscall
 
-UNREADABLE = (OSError, OverflowError, struct.error)
-"""The errors in reading a call's arguments: the caller is gone, or the kernel will reject them."""
-INT_MASK = 0xFFFFFFFF
-"""A descriptor is a C int, so the upper half of its argument is undefined."""
-AT_FDCWD = -100 & INT_MASK
-"""The descriptor that stands for the working folder."""
-PATH_MAX = 4096
-POINTER = struct.Struct("=Q")
-IOVEC = struct.Struct("=QQ")
-"""A buffer's pointer and length."""
-IOV_MAX = 1024
-"""The kernel rejects a call with more buffers."""
-IOCB = struct.Struct("=12xIH2xI")
-"""The flags, operation and descriptor in a request of Linux AIO."""
-IOCB_CMD_PWRITE = 1
-IOCB_WRITES = (IOCB_CMD_PWRITE, 8)
-"""The second operation is IOCB_CMD_PWRITEV."""
-IOCB_SYNCS = (2, 3)
-"""The operations IOCB_CMD_FSYNC and IOCB_CMD_FDSYNC."""
-RWF_NOWAIT = 8
-MAX_IOCBS = 1 << 16
-"""The kernel's default limit on requests (fs.aio-max-nr)."""
 FSYNC_CALLS = ("fsync", "fdatasync", "msync")
 BYPASSES = {"pwritev2": "RWF_DSYNC", "sync_file_range": "sync_file_range", "fcntl": "O_DIRECT"}
 """The calls that let data reach the disk without an fsync, each with the name that reports show."""
@@ -72,19 +50,6 @@ PARTLY_FOLLOWED = {
     **{name: (f"the call {name}", "it is never delayed or failed") for name in ("sync", "syncfs")},
 }
 """The calls that escape some disk faults, each with the interface and the consequence that reports show."""
-
-
-class AioRequest(NamedTuple):
-    """A `struct iocb` at `address` in the caller's memory."""
-
-    address: int
-    flags: int
-    operation: int
-    descriptor: int
-
-    @property
-    def is_sync(self) -> bool:
-        return self.operation in IOCB_SYNCS
 
 
 class _Opening(NamedTuple):
@@ -125,7 +90,7 @@ class SyncRecorder:
             elif call.name in ("sync", "syncfs"):
                 self._tracker.record_sync_all()
             elif call.name in BYPASSES and _bypasses_sync(call):
-                path = descriptor_path(call, call.arguments[0])
+                path = call.descriptor_path(call.arguments[0])
                 self._tracker.record_bypass(path, BYPASSES[call.name], is_durable=call.name == "pwritev2")
             elif call.name == "io_submit":
                 self._record_aio(call)
@@ -151,7 +116,7 @@ class SyncRecorder:
 
     def _record_aio(self, call: Syscall) -> None:
         for request in aio_requests(call):
-            path = descriptor_path(call, request.descriptor)
+            path = call.descriptor_path(request.descriptor)
             if request.is_sync:
                 self._sync(path, call)
             elif request.flags & (RWF_DSYNC | RWF_SYNC):
@@ -179,22 +144,22 @@ class SyncRecorder:
         else:  # An open with O_TRUNC
             size = 0
         if call.name in BY_DESCRIPTOR:
-            path = descriptor_path(call, call.arguments[0])
+            path = call.descriptor_path(call.arguments[0])
             may_write = _allows_writing(path)
         else:
             may_write = os.access(path, os.W_OK)
         if may_write and 0 <= size < MAX_FILE_BYTES:  # Otherwise the call fails.
-            self._tracker.record_size(kind, path, size, descriptors_folder(call))
+            self._tracker.record_size(kind, path, size, call.descriptors_folder())
 
     def _record_open(self, call: Syscall) -> None:
-        flags = open_flags(call)
+        flags = call.open_flags()
         if not flags & (O_DSYNC | os.O_DIRECT) or not flags & (os.O_WRONLY | os.O_RDWR):
             return
         if flags & os.O_TMPFILE == os.O_TMPFILE:
             raise OSError("an O_TMPFILE file has no name")
         if call.thread in self._opening:  # The previous file was deleted or never created.
             os.close(self._opening.pop(call.thread).folder)
-        (path,) = named_paths(call)
+        (path,) = call.named_paths()
         if flags & os.O_CREAT and flags & os.O_EXCL and os.path.lexists(path):  # The call fails.
             return
         parent = os.open(path.parent, os.O_PATH)
@@ -228,7 +193,7 @@ def _bypasses_sync(call: Syscall) -> bool:
         return not fourth & INT_MASK & ~SYNC_FILE_RANGE_FLAGS and second + third < 1 << 63
     if call.name == "fcntl" and not third & os.O_DIRECT:
         return False
-    return _allows_writing(descriptor_path(call, descriptor))
+    return _allows_writing(call.descriptor_path(descriptor))
 
 
 def _allows_writing(descriptor: Path) -> bool:
@@ -240,7 +205,7 @@ def kind_and_paths(call: Syscall) -> tuple[str, list[Path]]:
     if call.name == "msync":
         return "sync", [path.resolve() for path, _ in synced_files(call)[:1]]
     if call.name in BY_DESCRIPTOR:
-        return BY_DESCRIPTOR[call.name], [descriptor_path(call, call.arguments[0]).readlink()]
+        return BY_DESCRIPTOR[call.name], [call.descriptor_path(call.arguments[0]).readlink()]
     if call.name in BY_NAME:
         return _kind_and_named_paths(call)
     return "", []
@@ -249,14 +214,14 @@ def kind_and_paths(call: Syscall) -> tuple[str, list[Path]]:
 def _kind_and_named_paths(call: Syscall) -> tuple[str, list[Path]]:
     kind = BY_NAME[call.name]
     # Only the folder is resolved, because the file itself may be a link.
-    paths = [Path(os.path.realpath(path.parent), path.name) for path in named_paths(call)]
+    paths = [Path(os.path.realpath(path.parent), path.name) for path in call.named_paths()]
     exists = os.path.lexists(paths[0])
     if kind == "mkdir" or call.name.startswith("symlink"):
         changes = not exists
     elif kind != "create":
         changes = exists
     else:
-        flags = open_flags(call)
+        flags = call.open_flags()
         if exists:
             kind = "truncate"
             changes = flags & (os.O_TRUNC | os.O_EXCL) == os.O_TRUNC
@@ -265,75 +230,16 @@ def _kind_and_named_paths(call: Syscall) -> tuple[str, list[Path]]:
     return kind, paths if changes else []
 
 
-def open_flags(call: Syscall) -> int:
-    """Return the flags of `creat`, `open`, `openat` or `openat2`. Raises OSError."""
-    if call.name == "creat":
-        return os.O_CREAT | os.O_TRUNC
-    if call.name == "open":
-        return call.arguments[1]
-    if call.name == "openat":
-        return call.arguments[2]
-    return read_number(call, call.arguments[2])
-
-
-def aio_requests(call: Syscall) -> Iterator[AioRequest]:
-    """Yield the requests of an `io_submit`, and nothing for any other call. Raises OSError."""
-    if call.name == "io_submit":
-        _, count, pointers, *_ = call.arguments
-        packed = read_memory(call, pointers, POINTER.size * min(count, MAX_IOCBS))
-        for (pointer,) in POINTER.iter_unpack(packed):
-            yield AioRequest(pointer, *IOCB.unpack(read_memory(call, pointer, IOCB.size)))
-
-
 def position_and_flags(descriptor: Path) -> tuple[int, int]:
     fdinfo = descriptor.parent.with_name("fdinfo") / descriptor.name
     _, position, _, flags, *_ = fdinfo.read_text().split()
     return int(position), int(flags, 8)
 
 
-def status_field(call: Syscall, name: str) -> str:
-    """Return the field `name`, such as "Umask", of the caller's /proc/PID/status. Raises OSError if it has exited."""
-    _, found, rest = os.fsdecode(Path(f"/proc/{call.thread}/status").read_bytes()).partition(f"\n{name}:")
-    if not found:
-        raise ProcessLookupError("the caller has exited")
-    return rest.split()[0]
-
-
-def descriptor_path(call: Syscall, descriptor: int) -> Path:
-    """Return the /proc/PID/fd path of the calling process's `descriptor`."""
-    return Path(f"/proc/{call.thread}/fd/{descriptor & INT_MASK}")
-
-
-def descriptors_folder(call: Syscall) -> Path:
-    return Path(f"/proc/{call.thread}/fd")
-
-
-def named_paths(call: Syscall) -> list[Path]:
-    """Return a path for each file name in the arguments: two for a rename or a hard link, otherwise one."""
-    has_folders = call.name.endswith(("at", "at2")) and call.name != "creat"
-    # The first argument of a symlink is its content.
-    first, second, third, fourth, *_ = call.arguments[1:] if call.name.startswith("symlink") else call.arguments
-    names = [(first, second), (third, fourth)] if has_folders else [(AT_FDCWD, first), (AT_FDCWD, second)]
-    count = 2 if call.name.startswith(("rename", "link")) else 1
-    return [_named_path(call, folder, pointer) for folder, pointer in names[:count]]
-
-
-def _named_path(call: Syscall, folder: int, pointer: int) -> Path:
-    """Return a path for the name at `pointer`, relative to the caller's descriptor `folder`."""
-    name = os.fsdecode(read_memory(call, pointer, PATH_MAX).partition(b"\0")[0])
-    if name.startswith("/proc/self/"):
-        return Path(name.replace("self", str(call.thread), 1))
-    if name.startswith("/"):
-        return Path(f"/proc/{call.thread}/root/{name}")
-    if folder & INT_MASK == AT_FDCWD:
-        return Path(f"/proc/{call.thread}/cwd/{name}")
-    return descriptor_path(call, folder) / name
-
-
 def synced_files(call: Syscall) -> list[tuple[Path, range]]:
     """Return a path to each file of an fsync, fdatasync or msync, with the bytes that it covers. Raises OSError."""
     if call.name != "msync":
-        return [(descriptor_path(call, call.arguments[0]), WHOLE_FILE)]
+        return [(call.descriptor_path(call.arguments[0]), WHOLE_FILE)]
     begin, length, *_ = call.arguments
     if begin % mmap.PAGESIZE:  # The kernel rejects the call.
         return []
@@ -356,34 +262,8 @@ def synced_files(call: Syscall) -> list[tuple[Path, range]]:
 def _mapped_file(call: Syscall, name: str, inode: int) -> Path:
     """Return a path to a mapped file. A removed one can only be reached if the caller has kept it open."""
     if name.endswith(" (deleted)"):
-        for descriptor in descriptors_folder(call).iterdir():
+        for descriptor in call.descriptors_folder().iterdir():
             with contextlib.suppress(FileNotFoundError):
                 if descriptor.stat().st_ino == inode:
                     return descriptor
     return Path(f"/proc/{call.thread}/root{name}")
-
-
-def read_number(call: Syscall, pointer: int) -> int:
-    """Return the 64-bit number at `pointer` in the caller's memory. Raises OSError."""
-    return int.from_bytes(read_memory(call, pointer, 8), "little")
-
-
-def read_vectors(call: Syscall, pointer: int, count: int) -> list[tuple[int, int]]:
-    """Return the pointer and the length of each buffer in the caller's array of `struct iovec`. Raises OSError."""
-    packed = read_memory(call, pointer, IOVEC.size * min(count, IOV_MAX))
-    return list(IOVEC.iter_unpack(packed))
-
-
-def read_memory(call: Syscall, pointer: int, length: int) -> bytes:
-    """Return up to `length` bytes of the caller's memory. Raises OSError."""
-    with Path(f"/proc/{call.thread}/mem").open("rb", buffering=0) as memory:
-        data = os.pread(memory.fileno(), length, pointer)
-    if length and not data:
-        raise ProcessLookupError("the caller has exited")
-    return data
-
-
-def write_memory(call: Syscall, pointer: int, data: bytes) -> None:
-    """Overwrite a part of the caller's memory. Raises OSError."""
-    with Path(f"/proc/{call.thread}/mem").open("r+b", buffering=0) as memory:
-        os.pwrite(memory.fileno(), data, pointer)
