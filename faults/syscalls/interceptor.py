@@ -85,11 +85,11 @@ DatagramFilters = Mapping[Address, Callable[[], bool]]
 """For each UDP port of a peer, a function that returns whether to drop the next datagram."""
 
 
-def _install(bench: socket.socket, *, allocations: bool, datagrams: bool) -> None:
+def _install(bench: socket.socket, code: bytes) -> None:
     """In the child, run `seccomp.install` and send its listener to the bench. On failure, send the error and exit."""
     with bench:
         try:
-            listener = seccomp.install(allocations=allocations, datagrams=datagrams)
+            listener = seccomp.install(code)
         except OSError as error:
             bench.sendall(str(error.strerror).encode())
             sys.exit(1)
@@ -159,9 +159,8 @@ class SyscallInterceptor:
         self._recorder = SyncRecorder(self._synced) if self._synced else None
         self._thread.start()
         try:
-            yield partial(
-                _install, self._child_socket, allocations=self.space is not None, datagrams=bool(self._datagram_filters)
-            )
+            code = seccomp.build_filter(allocations=self.space is not None, datagrams=bool(self._datagram_filters))
+            yield partial(_install, self._child_socket, code)
         except BaseException:
             self.close()
             raise

@@ -316,8 +316,11 @@ class _Program(ctypes.Structure):
     _fields_ = (("length", ctypes.c_ushort), ("instructions", ctypes.c_char_p))
 
 
-def build_filter(*, allocations: bool = False, datagrams: bool = False) -> bytes:
-    """Return the BPF program that selects the calls to intercept. `install` explains the options."""
+def build_filter(*, allocations: bool, datagrams: bool) -> bytes:
+    """Return the BPF program that selects the calls to intercept.
+
+    `allocations` adds `ALLOCATING_CALLS`, and `datagrams` adds `sendmsg` with MSG_NOSIGNAL.
+    """
     architecture = _architecture()
     by_call = [(LOAD, 0, 0, NUMBER_OFFSET)]
     for number, name in architecture.names.items():
@@ -377,15 +380,11 @@ def is_always_intercepted(call: Syscall) -> bool:
     return call.name in CALLS
 
 
-def install(*, allocations: bool = False, datagrams: bool = False) -> int:
-    """Install the filter permanently on this thread and its future children, and return the listener descriptor.
-
-    `allocations` adds `ALLOCATING_CALLS`, and `datagrams` adds `sendmsg` with MSG_NOSIGNAL. Raises OSError if refused.
-    """
+def install(code: bytes) -> int:
+    """Apply the filter `code` to this thread and its future children. Return a listener, or raise OSError."""
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) != 0:
         raise OSError(ctypes.get_errno(), "prctl(PR_SET_NO_NEW_PRIVS) failed")
-    code = build_filter(allocations=allocations, datagrams=datagrams)
     program = _Program(len(code) // INSTRUCTION.size, code)
     flags = NEW_LISTENER
     if can_stop_after_call():
