@@ -9,9 +9,8 @@ from faults.disk.chunk_file import CHUNK_BYTES
 from faults.disk.tracked_file import ZEROS, data_spans
 from faults.host import host
 
-# Flags of fallocate(2)
-KEEP_SIZE = 1
-PUNCH_HOLE = 2
+FALLOC_FL_KEEP_SIZE = 1
+FALLOC_FL_PUNCH_HOLE = 2
 
 
 def copy_data(source: Path, target: Path, max_bytes: int) -> None:
@@ -46,4 +45,4 @@ def _punch_file(file: int) -> None:
     for offset in range(0, size, CHUNK_BYTES):
         chunk = os.pread(file, spans.get(offset, 0), offset)
         if ZEROS.startswith(chunk):
-            fallocate(file, PUNCH_HOLE | KEEP_SIZE, offset, CHUNK_BYTES)
+            fallocate(file, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, offset, CHUNK_BYTES)

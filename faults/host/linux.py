@@ -100,7 +100,7 @@ def die_with_parent() -> None:
 def allow_tracing() -> None:
     """Let any process of the same user trace this one, as on a kernel without Yama."""
     with contextlib.suppress(OSError):  # The kernel has no Yama.
-        _prctl(tracing.PR_SET_PTRACER, tracing.ANY)
+        _prctl(tracing.PR_SET_PTRACER, tracing.PR_SET_PTRACER_ANY)
 
 
 def _prctl(option: int, value: int) -> None:

@@ -29,12 +29,10 @@ SO_COOKIE = 57
 
 MAX_TTL = 255
 MAX_SYN_RETRIES = 127
-SOCKADDR_BYTES = 16
-"""sizeof(struct sockaddr_in)."""
+SOCKADDR_IN_BYTES = 16
 TCP_INFO = struct.Struct("=BxB21xI16xI4xI44xI48xII")
 """The fields of `TcpInfo` in the kernel's `struct tcp_info`."""
-MEMINFO = struct.Struct("=32xI")
-"""SK_MEMINFO_DROPS."""
+SK_MEMINFO_DROPS = struct.Struct("=32xI")
 PROBE_S = 0.1
 """The time that a busy kernel gets to deliver the probe's packet."""
 
@@ -75,13 +73,13 @@ class TcpSocket(socket.socket):
     def dialled_address(self) -> Address:
         """Return the address to which the socket is connecting, for which `remote_address` has none yet."""
         try:
-            return _parse_address(self.getsockopt(socket.SOL_SOCKET, SO_PEERNAME, SOCKADDR_BYTES))
+            return _parse_address(self.getsockopt(socket.SOL_SOCKET, SO_PEERNAME, SOCKADDR_IN_BYTES))
         except OSError:  # The attempt has just failed.
             return self.remote_address()
 
     def _address(self, query: Callable[..., int]) -> Address:
-        sockaddr = ctypes.create_string_buffer(SOCKADDR_BYTES)
-        query(self.fileno(), sockaddr, ctypes.byref(ctypes.c_int(SOCKADDR_BYTES)))
+        sockaddr = ctypes.create_string_buffer(SOCKADDR_IN_BYTES)
+        query(self.fileno(), sockaddr, ctypes.byref(ctypes.c_int(SOCKADDR_IN_BYTES)))
         return _parse_address(sockaddr.raw)
 
     def info(self) -> TcpInfo:
@@ -89,7 +87,7 @@ class TcpSocket(socket.socket):
         return TcpInfo(*TCP_INFO.unpack(packed))
 
     def dropped_packets(self) -> int:
-        (dropped,) = MEMINFO.unpack(self.getsockopt(socket.SOL_SOCKET, SO_MEMINFO, MEMINFO.size))
+        (dropped,) = SK_MEMINFO_DROPS.unpack(self.getsockopt(socket.SOL_SOCKET, SO_MEMINFO, SK_MEMINFO_DROPS.size))
         return int(dropped)
 
     def set_deaf(self, is_deaf: bool) -> None:
@@ -112,7 +110,7 @@ class TcpSocket(socket.socket):
 
     def reset(self) -> None:
         """Discard the connection's buffers and send an RST now, by connecting to AF_UNSPEC (connect(2))."""
-        unspecified = bytes(SOCKADDR_BYTES)
+        unspecified = bytes(SOCKADDR_IN_BYTES)
         if _LIBC.connect(self.fileno(), unspecified, len(unspecified)) != 0:
             raise OSError(ctypes.get_errno(), "cannot reset a connection")
 

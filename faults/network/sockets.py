@@ -19,20 +19,17 @@ from faults.links import LOCALHOST, Address
 FIRST_EPHEMERAL_PORT = 32768
 """The start of the range from which Linux picks the ports of outgoing traffic, by default."""
 
-SOCK_DIAG = 4
-"""The netlink protocol NETLINK_SOCK_DIAG."""
-BY_FAMILY = 20
-"""The type of request SOCK_DIAG_BY_FAMILY."""
-DUMP = 0x301
-"""The flags NLM_F_REQUEST and NLM_F_DUMP."""
+NETLINK_SOCK_DIAG = 4
+SOCK_DIAG_BY_FAMILY = 20
+NLM_F_REQUEST = 1
+NLM_F_DUMP = 0x300
 END_TYPES = (2, 3)
 """NLMSG_ERROR and NLMSG_DONE, which end a response."""
 HEADER = struct.Struct("=IHHII")
 """A `struct nlmsghdr`: length, type, flags, sequence number and port."""
 WITH_TCP_INFO = 1 << 1
 """Request flag for each connection's `tcp_info`."""
-BYTECODE = 1
-"""The type of attribute INET_DIAG_REQ_BYTECODE."""
+INET_DIAG_REQ_BYTECODE = 1
 INSTRUCTION = struct.Struct("=BBH")
 """A `struct inet_diag_bc_op`: its code, and the distances to jump if its condition is true and if it is false."""
 JUMP = 1
@@ -40,16 +37,11 @@ JUMP = 1
 LOCAL_PORT_EQUALS = 11
 """INET_DIAG_BC_S_EQ (Linux 4.16 or newer). The next instruction holds the port."""
 
-GET_ROUTE = 26
-"""The type of request RTM_GETROUTE."""
-REQUEST = 1
-"""The flag NLM_F_REQUEST."""
+RTM_GETROUTE = 26
 ROUTE = struct.Struct("=BB5xB4x")
 """A `struct rtmsg`: family, bits of the destination, and type of the route."""
-DESTINATION = 1
-"""The type of attribute RTA_DST."""
-LOCAL_ROUTE = 2
-"""RTN_LOCAL."""
+RTA_DST = 1
+RTN_LOCAL = 2
 
 # TCP states. A request selects them by a mask with one bit for each.
 ESTABLISHED = 1
@@ -71,15 +63,12 @@ ATTRIBUTES_OFFSET = 72
 """The position of a message's first attribute, after its `struct inet_diag_msg`."""
 ATTRIBUTE_HEADER = struct.Struct("=HH")
 """An attribute's length and type."""
-TCP_INFO = 2
-"""The type of the attribute that holds a `struct tcp_info`."""
+INET_DIAG_INFO = 2
 COUNTER = struct.Struct("=Q")
-SENT = 200
-"""The offset of the counter `tcpi_bytes_sent` (Linux 4.19 or newer)."""
-RECEIVED = 128
-"""The offset of the counter `tcpi_bytes_received`."""
-ACKNOWLEDGED = 120
-"""The offset of the counter `tcpi_bytes_acked`."""
+# Offsets of counters in `struct tcp_info`
+TCPI_BYTES_SENT = 200  # Linux 4.19 or newer
+TCPI_BYTES_RECEIVED = 128
+TCPI_BYTES_ACKED = 120
 QUEUES = struct.Struct("=56xII")
 RECV_BYTES = 1 << 16
 HOST_SLICE: Mapping[int, slice] = {socket.AF_INET: slice(4, 8), socket.AF_INET6: slice(8, 24)}
@@ -151,14 +140,14 @@ class TcpEntry(NamedTuple):
 
     def bytes_received(self) -> int:
         """Return how many bytes of data the socket has received, not counting a FIN."""
-        received = self.counter(RECEIVED)
+        received = self.counter(TCPI_BYTES_RECEIVED)
         state = self.message[1]
         if state == CLOSE_WAIT:  # The kernel has counted the FIN as a byte.
             return max(0, received - 1)
         return received
 
     def bytes_delivered(self) -> int:
-        return self.counter(ACKNOWLEDGED)
+        return self.counter(TCPI_BYTES_ACKED)
 
     def counter(self, field: int) -> int:
         """Return the counter at the offset `field` of the socket's `tcp_info`, or 0 if the kernel lacks it."""
@@ -166,7 +155,7 @@ class TcpEntry(NamedTuple):
         offset = ATTRIBUTES_OFFSET
         while offset < len(self.message):
             length, kind = ATTRIBUTE_HEADER.unpack_from(self.message, offset)
-            if kind == TCP_INFO and length >= position + COUNTER.size:
+            if kind == INET_DIAG_INFO and length >= position + COUNTER.size:
                 (value,) = COUNTER.unpack_from(self.message, offset + position)
                 return int(value)
             offset += _aligned(length)
@@ -195,14 +184,14 @@ def is_this_machine(host: IPv4Address | IPv6Address) -> bool:
     if host.is_loopback or host.is_unspecified:
         return True
     family = socket.AF_INET if isinstance(host, IPv4Address) else socket.AF_INET6
-    destination = ATTRIBUTE_HEADER.pack(ATTRIBUTE_HEADER.size + len(host.packed), DESTINATION) + host.packed
+    destination = ATTRIBUTE_HEADER.pack(ATTRIBUTE_HEADER.size + len(host.packed), RTA_DST) + host.packed
     request = ROUTE.pack(family, host.max_prefixlen, 0) + destination
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as kernel:
-        kernel.send(HEADER.pack(HEADER.size + len(request), GET_ROUTE, REQUEST, 0, 0) + request)
+        kernel.send(HEADER.pack(HEADER.size + len(request), RTM_GETROUTE, NLM_F_REQUEST, 0, 0) + request)
         response = kernel.recv(RECV_BYTES)
     _, kind, *_ = HEADER.unpack_from(response)
     _, _, route_type = ROUTE.unpack_from(response, HEADER.size)
-    return kind not in END_TYPES and route_type == LOCAL_ROUTE
+    return kind not in END_TYPES and route_type == RTN_LOCAL
 
 
 def parse_sockaddr(protocol: str, sockaddr: bytes, pid: int) -> SocketAddress | None:
@@ -304,7 +293,7 @@ def connections(to: Collection[Address]) -> Iterator[tuple[tuple[Address, int], 
         if entry.remote_port in ports:
             _, remote = entry.ends()
             for address in filter(remote.reaches, to):
-                yield (address, entry.inode), entry.counter(SENT) + entry.bytes_received()
+                yield (address, entry.inode), entry.counter(TCPI_BYTES_SENT) + entry.bytes_received()
 
 
 def socket_owners(inodes: Collection[int]) -> dict[int, list[int]]:
@@ -377,12 +366,13 @@ def _tcp_sockets(
     states: int, extensions: int = 0, families: Iterable[int] = tuple(HOST_SLICE), local_ports: Collection[int] = ()
 ) -> Iterator[TcpEntry]:
     """Yield the TCP sockets in the bit mask `states`, with the data that `extensions` requests. Empty on an error."""
-    with contextlib.suppress(OSError), socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, SOCK_DIAG) as kernel:
+    with contextlib.suppress(OSError), socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_SOCK_DIAG) as kernel:
         for family in families:
             request = struct.pack("=BBBxI48x", family, socket.IPPROTO_TCP, extensions, states)
             if local_ports:
                 request += _port_filter(local_ports)
-            kernel.send(HEADER.pack(HEADER.size + len(request), BY_FAMILY, DUMP, 0, 0) + request)
+            header = HEADER.pack(HEADER.size + len(request), SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST | NLM_F_DUMP, 0, 0)
+            kernel.send(header + request)
             yield from map(TcpEntry, _messages(kernel))
 
 
@@ -397,7 +387,7 @@ def _port_filter(ports: Collection[int]) -> bytes:
         compare = INSTRUCTION.pack(LOCAL_PORT_EQUALS, 2 * step, 3 * step) + INSTRUCTION.pack(0, 0, port)
         accept = INSTRUCTION.pack(JUMP, step, step + len(program))
         program = compare + accept + program
-    return ATTRIBUTE_HEADER.pack(ATTRIBUTE_HEADER.size + len(program), BYTECODE) + program
+    return ATTRIBUTE_HEADER.pack(ATTRIBUTE_HEADER.size + len(program), INET_DIAG_REQ_BYTECODE) + program
 
 
 def _messages(kernel: socket.socket) -> Iterator[bytes]:

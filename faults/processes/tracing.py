@@ -15,15 +15,14 @@ from pathlib import Path
 from faults.processes import proc
 
 PR_SET_PTRACER = 0x59616D61
-ANY = -1
+PR_SET_PTRACER_ANY = -1
 
-# Requests of ptrace(2)
-SINGLESTEP = 9
-GETREGS = 12
-SETREGS = 13
-DETACH = 17
-SEIZE = 0x4206
-INTERRUPT = 0x4207
+PTRACE_SINGLESTEP = 9
+PTRACE_GETREGS = 12
+PTRACE_SETREGS = 13
+PTRACE_DETACH = 17
+PTRACE_SEIZE = 0x4206
+PTRACE_INTERRUPT = 0x4207
 
 WALL = 0x40000000
 """The flag by which `waitpid` reports any tracee."""
@@ -42,35 +41,35 @@ def allow(pid: int) -> None:
     is_restricted = proc.read("sys/kernel/yama/ptrace_scope").strip() == b"1" and os.geteuid() != 0
     if is_restricted and platform.machine() == "x86_64":
         with contextlib.suppress(OSError):
-            call_prctl(pid, PR_SET_PTRACER, ANY)
+            call_prctl(pid, PR_SET_PTRACER, PR_SET_PTRACER_ANY)
 
 
 def call_prctl(pid: int, option: int, value: int) -> None:
     """Make a descendant's main thread call `prctl` and then continue. Raises OSError if it cannot be traced."""
     instruction = _find_syscall(pid)
-    _ptrace(SEIZE, pid)
+    _ptrace(PTRACE_SEIZE, pid)
     pending: list[int] = []
     try:
-        _ptrace(INTERRUPT, pid)
+        _ptrace(PTRACE_INTERRUPT, pid)
         _wait_for_stop(pid, pending)
         saved = Registers()
-        _ptrace(GETREGS, pid, ctypes.addressof(saved))
+        _ptrace(PTRACE_GETREGS, pid, ctypes.addressof(saved))
         call = Registers(*saved)
         call[RIP] = instruction
         call[RAX] = PRCTL
         for register, argument in zip(ARGUMENTS, (option, value, 0, 0, 0), strict=True):
             call[register] = argument
         call[ORIG_RAX] = -1  # Otherwise the kernel would restart the call that was interrupted.
-        _ptrace(SETREGS, pid, ctypes.addressof(call))
+        _ptrace(PTRACE_SETREGS, pid, ctypes.addressof(call))
         try:
             while call[RIP] == instruction:  # A signal can arrive before the step.
-                _ptrace(SINGLESTEP, pid)
+                _ptrace(PTRACE_SINGLESTEP, pid)
                 _wait_for_stop(pid, pending)
-                _ptrace(GETREGS, pid, ctypes.addressof(call))
+                _ptrace(PTRACE_GETREGS, pid, ctypes.addressof(call))
         finally:
-            _ptrace(SETREGS, pid, ctypes.addressof(saved))
+            _ptrace(PTRACE_SETREGS, pid, ctypes.addressof(saved))
     finally:
-        _ptrace(DETACH, pid)
+        _ptrace(PTRACE_DETACH, pid)
         for number in pending:
             os.kill(pid, number)
 

@@ -102,8 +102,7 @@ SECTION = struct.Struct("<4xI16xQQI20x")
 """A section's type, position and size, and the number of the section with its names."""
 SYMBOL = struct.Struct("<I4xQ8x")
 """The position of a symbol's name among the names, and the symbol's own position."""
-DYNAMIC_SYMBOLS = 11
-"""The section type SHT_DYNSYM."""
+SHT_DYNSYM = 11
 
 PROBE_OFFSET_S = 3600
 
@@ -182,7 +181,7 @@ def _symbols(image: bytes) -> Iterator[tuple[str, int]]:
     table, count = SECTION_TABLE.unpack_from(image)
     sections = list(SECTION.iter_unpack(image[table : table + SECTION.size * count]))
     for kind, start, size, names_section in sections:
-        if kind == DYNAMIC_SYMBOLS:
+        if kind == SHT_DYNSYM:
             _, names_start, _, _ = sections[names_section]
             for name_offset, position in SYMBOL.iter_unpack(image[start : start + size]):
                 name, _, _ = image[names_start + name_offset :].partition(b"\0")

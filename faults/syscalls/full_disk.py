@@ -32,11 +32,9 @@ WRITING: Mapping[str, int] = {
 CURRENT_OFFSET = (1 << 64) - 1
 """The offset -1 as an unsigned argument: the call writes at the descriptor's position."""
 RWF_APPEND = 0x10
-"""The flag by which `pwritev2` appends."""
 FREEING_MODES = 0x02 | 0x08
 """FALLOC_FL_PUNCH_HOLE and FALLOC_FL_COLLAPSE_RANGE."""
-FIEMAP = 0xC020660B
-"""The ioctl that lists a file's extents."""
+FS_IOC_FIEMAP = 0xC020660B
 FIEMAP_HEADER = struct.Struct("=QQ4xII4x")
 """The offset and length of the range to list, the number of extents found, and the number that the request can take."""
 FIEMAP_EXTENT = struct.Struct("=Q8xQ32x")
@@ -206,7 +204,7 @@ def _is_allocated(file: Path, offset: int, length: int) -> bool:
             # SEEK_HOLE would take preallocated space for a hole.
             request = bytearray(FIEMAP_HEADER.pack(offset, end - offset, 0, 1) + bytes(FIEMAP_EXTENT.size))
             try:
-                fcntl.ioctl(opened, FIEMAP, request)
+                fcntl.ioctl(opened, FS_IOC_FIEMAP, request)
             except OSError:  # tmpfs lists no extents.
                 return end <= status.st_blocks * STAT_BLOCK_BYTES
             start, extent_bytes = FIEMAP_EXTENT.unpack_from(request, FIEMAP_HEADER.size)

@@ -90,10 +90,8 @@ class Architecture(NamedTuple):
 
     audit_arch: int
     """The AUDIT_ARCH value, by which a filter recognizes its calls."""
-    seccomp: int
-    """The syscall number of seccomp(2)."""
-    tkill: int
-    """The syscall number of tkill(2)."""
+    sys_seccomp: int
+    sys_tkill: int
     names: Mapping[int, str]
     """The intercepted calls by number."""
 
@@ -102,8 +100,8 @@ _NUMBERS = {**CALLS, **ALLOCATING_CALLS, **DUP_CALLS}
 _X86_64_NAMES = {number: name for name, (number, _) in _NUMBERS.items()}
 _AARCH64_NAMES = {number: name for name, (_, number) in _NUMBERS.items() if number is not None}
 ARCHITECTURES: Mapping[str, Architecture] = {
-    "x86_64": Architecture(audit_arch=0xC000003E, seccomp=317, tkill=200, names=_X86_64_NAMES),
-    "aarch64": Architecture(audit_arch=0xC00000B7, seccomp=277, tkill=130, names=_AARCH64_NAMES),
+    "x86_64": Architecture(audit_arch=0xC000003E, sys_seccomp=317, sys_tkill=200, names=_X86_64_NAMES),
+    "aarch64": Architecture(audit_arch=0xC00000B7, sys_seccomp=277, sys_tkill=130, names=_AARCH64_NAMES),
 }
 
 # Flags and commands that make data durable
@@ -184,8 +182,7 @@ IS_VALID = 0x40082102
 ADD_DESCRIPTOR = 0x40182103
 SET_FLAGS = 0x40082104
 
-WAKE_SYNC = 1
-"""The flag of `SET_FLAGS` for wakeups on the same CPU."""
+SECCOMP_USER_NOTIF_FD_SYNC_WAKE_UP = 1
 NOTIFICATION = struct.Struct("=QII iIQ 6Q")
 """A call's ID, thread and flags, its number, architecture and instruction pointer, and its arguments."""
 RESPONSE = struct.Struct("=QqiI")
@@ -389,7 +386,7 @@ def install(code: bytes) -> int:
     flags = NEW_LISTENER
     if can_stop_after_call():
         flags |= WAIT_KILLABLE
-    listener = int(libc.syscall(_architecture().seccomp, SECCOMP_SET_MODE_FILTER, flags, ctypes.byref(program)))
+    listener = int(libc.syscall(_architecture().sys_seccomp, SECCOMP_SET_MODE_FILTER, flags, ctypes.byref(program)))
     if listener < 0:
         raise OSError(ctypes.get_errno(), f"seccomp failed: {os.strerror(ctypes.get_errno())}")
     return listener
@@ -398,20 +395,20 @@ def install(code: bytes) -> int:
 def can_stop_after_call() -> bool:
     """Return whether an intercepted syscall can complete despite a SIGSTOP, which needs Linux 5.19."""
     libc = ctypes.CDLL(None, use_errno=True)
-    libc.syscall(_architecture().seccomp, SECCOMP_SET_MODE_FILTER, NEW_LISTENER | WAIT_KILLABLE, None)
+    libc.syscall(_architecture().sys_seccomp, SECCOMP_SET_MODE_FILTER, NEW_LISTENER | WAIT_KILLABLE, None)
     return ctypes.get_errno() == errno.EFAULT  # The kernel checks the flags before it reads the filter.
 
 
 def stop_thread(thread: int) -> None:
     """Send SIGSTOP to one thread, if it exists. Its whole process stops when that thread leaves the kernel."""
     if architecture := ARCHITECTURES.get(platform.machine()):
-        ctypes.CDLL(None).syscall(architecture.tkill, thread, signal.SIGSTOP)
+        ctypes.CDLL(None).syscall(architecture.sys_tkill, thread, signal.SIGSTOP)
 
 
 def enable_sync_wakeups(listener: int) -> None:
     """Enable faster, same-CPU wakeups if the kernel supports them (Linux 6.6)."""
     with contextlib.suppress(OSError):
-        fcntl.ioctl(listener, SET_FLAGS, WAKE_SYNC)
+        fcntl.ioctl(listener, SET_FLAGS, SECCOMP_USER_NOTIF_FD_SYNC_WAKE_UP)
 
 
 def receive(listener: int) -> Syscall | None:

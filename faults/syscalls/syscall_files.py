@@ -22,8 +22,7 @@ REFUSED = {"io_uring_setup": errno.EPERM, "ioctl": errno.EOPNOTSUPP}
 
 The only intercepted `ioctl` is a reflink, which `cp` tries first. ext4 has none, and returns the same error.
 """
-SYNC_FILE_RANGE_FLAGS = 7
-"""All flags of `sync_file_range`."""
+ALL_SYNC_FILE_RANGE_FLAGS = 7
 BY_NAME: Mapping[str, str] = {
     **dict.fromkeys(("open", "openat", "openat2", "creat", "symlink", "symlinkat"), "create"),
     **dict.fromkeys(("rename", "renameat", "renameat2"), "rename"),
@@ -190,7 +189,7 @@ def _bypasses_sync(call: Syscall) -> bool:
     """Return whether this syscall, one of `BYPASSES`, lets written data reach the disk without an fsync."""
     descriptor, second, third, fourth, *_ = call.arguments
     if call.name == "sync_file_range":
-        return not fourth & INT_MASK & ~SYNC_FILE_RANGE_FLAGS and second + third < 1 << 63
+        return not fourth & INT_MASK & ~ALL_SYNC_FILE_RANGE_FLAGS and second + third < 1 << 63
     if call.name == "fcntl" and not third & os.O_DIRECT:
         return False
     return _allows_writing(call.descriptor_path(descriptor))
