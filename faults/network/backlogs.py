@@ -11,7 +11,6 @@ from dataclasses import dataclass, field, replace
 
 from faults.host import host
 from faults.links import LinkState, Route
-from faults.network.sockets import TcpEntry, socket_inodes
 from faults.network.toxics import Streams, defer_while_cut, has_delay, is_refused
 from faults.network.toxiproxy import ToxiproxyServer
 from faults.unpatched import time
@@ -81,18 +80,17 @@ class Backlogs:
         queues = {(end.local_port, end.remote_port): end.queues() for end in ends}
         backlogs: dict[Stream, _Backlog] = defaultdict(_Backlog)
         for source in {route.link.source for route, _ in streams}:
-            server = self._servers[source]
-            inodes = socket_inodes(pid) if (pid := server.pid) else set()
-            for end in ends:
-                if end.inode in inodes and (found := _streams_through(server, end)):
-                    incoming, outgoing = (backlogs[stream] for stream in found)
-                    incoming.undelivered += end.bytes_received()
-                    outgoing.undelivered -= end.bytes_delivered()
-                    unread_by_receiver, _ = queues.get((end.remote_port, end.local_port), (0, 0))
-                    outgoing.read[end.inode] = end.bytes_delivered() - unread_by_receiver
-                    _, unacknowledged = end.queues()
-                    if unacknowledged >= BACKLOG_BYTES:
-                        outgoing.congested.add(end.inode)
+            for end, route, node in self._servers[source].own_connections(ends):
+                side = route.link.index(node)
+                incoming = backlogs[route, side]
+                outgoing = backlogs[route, 1 - side]
+                incoming.undelivered += end.bytes_received()
+                outgoing.undelivered -= end.bytes_delivered()
+                unread_by_receiver, _ = queues.get((end.remote_port, end.local_port), (0, 0))
+                outgoing.read[end.inode] = end.bytes_delivered() - unread_by_receiver
+                _, unacknowledged = end.queues()
+                if unacknowledged >= BACKLOG_BYTES:
+                    outgoing.congested.add(end.inode)
         return {
             stream: backlog
             for stream, backlog in backlogs.items()
@@ -121,16 +119,6 @@ class Backlogs:
                 seconds.setdefault(sum(backlog.read.values()), int(time.monotonic()))
             if len(set(seconds.values())) > OVERDUE_S:
                 self.overdue.add(route)
-
-
-def _streams_through(server: ToxiproxyServer, end: TcpEntry) -> tuple[Stream, Stream] | None:
-    """Return the streams that enter and leave a proxy through the socket `end`, or None if it is not a proxy's."""
-    local, remote = end.addresses()
-    if route := server.routes_by_listener.get(local):
-        return (route, 0), (route, 1)
-    if route := server.routes_by_upstream.get(remote):
-        return (route, 1), (route, 0)
-    return None
 
 
 def next_step(old: LinkState, new: LinkState) -> LinkState:

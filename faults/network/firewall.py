@@ -17,12 +17,12 @@ import math
 import os
 import socket
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 
 from faults import stalls
 from faults.links import Route
-from faults.network.child_sockets import TcpInfo, TcpSocket, borrow_sockets
+from faults.network.child_sockets import TcpInfo, TcpSocket
 from faults.network.sockets import ESTABLISHED, LISTEN, SYN_SENT, keepalives_due_s
 from faults.network.toxiproxy import ToxiproxyError, ToxiproxyServer
 from faults.unpatched import time
@@ -189,7 +189,7 @@ class Firewall:
         found = set()
         for source in _sources(routes):
             server = self._servers[source]
-            for borrowed in _sockets_of(server):
+            for borrowed in server.borrow_sockets():
                 with borrowed:
                     is_waiting = borrowed.cookie not in self._held and borrowed.info().timeouts > 0
                     if is_waiting and (end := _identify(server, borrowed)):
@@ -256,7 +256,7 @@ class Firewall:
         seen: dict[tuple[Route, str], list[TcpInfo]] = defaultdict(list)
         accepting: set[Route | None] = set()
         blocked: set[Route] = set()
-        for borrowed in _sockets_of(server):
+        for borrowed in server.borrow_sockets():
             with borrowed:
                 info = borrowed.info()
                 if info.state == LISTEN:
@@ -380,12 +380,6 @@ def _sources(routes: Iterable[Route]) -> set[str]:
     return {route.link.source for route in routes}
 
 
-def _sockets_of(server: ToxiproxyServer) -> Iterator[TcpSocket]:
-    """Yield a duplicate of each TCP socket of the server, if it runs. The caller closes them."""
-    if pid := server.pid:
-        yield from borrow_sockets(pid)
-
-
 def _deaf_listener(route: Route) -> TcpSocket:
     listener = TcpSocket()
     try:
@@ -423,12 +417,8 @@ def _identify(server: ToxiproxyServer, borrowed: TcpSocket) -> _End | None:
     """Return a Toxiproxy socket with its route and node, or None if it is not part of a proxied connection."""
     local = borrowed.local_address()
     remote = borrowed.remote_address()
-    if not remote.port:
-        return None
-    if route := server.routes_by_listener.get(local):
-        return _End(borrowed, route, route.link.source, (remote.port, local.port))
-    if route := server.routes_by_upstream.get(remote):
-        return _End(borrowed, route, route.link.target, (remote.port, local.port))
+    if remote.port and (found := server.identify(local, remote)):
+        return _End(borrowed, *found, ports=(remote.port, local.port))
     return None
 
 

@@ -8,7 +8,7 @@ copy of the library.
 import contextlib
 import socket
 import threading
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass
 from functools import cached_property, partial
 from pathlib import Path
@@ -23,7 +23,7 @@ from faults.links import Address, Route
 from faults.network.batched_http import HTTP_ERRORS, RESPONSE_TIMEOUT_S, Requests
 from faults.network.child_sockets import TcpSocket, borrow_sockets, why_no_packet_drops
 from faults.network.relay import TcpServer, discard_input
-from faults.network.sockets import LISTEN, SYN_SENT, dialled_ports
+from faults.network.sockets import LISTEN, SYN_SENT, TcpEntry, dialled_ports, socket_inodes
 from faults.processes import proc
 from faults.processes.managed import ManagedProcess, launch_program
 from faults.processes.private_api import replace
@@ -82,6 +82,27 @@ class ToxiproxyServer:
     def routes_by_upstream(self) -> dict[Address, Route]:
         """The routes by the address that their proxy dials."""
         return {route.via or route.upstream: route for route in self.routes}
+
+    def identify(self, local: Address, remote: Address) -> tuple[Route, str] | None:
+        """Return the route of this server's socket and the node at its other end, or None if no proxy owns it."""
+        if route := self.routes_by_listener.get(local):
+            return route, route.link.source
+        if route := self.routes_by_upstream.get(remote):
+            return route, route.link.target
+        return None
+
+    def own_connections(self, ends: Iterable[TcpEntry]) -> Iterator[tuple[TcpEntry, Route, str]]:
+        """Yield each of the sockets `ends` that a proxy of this server owns, with its route and the connected node."""
+        pid = self.pid
+        inodes = socket_inodes(pid) if pid else set()
+        for end in ends:
+            if end.inode in inodes and (found := self.identify(*end.addresses())):
+                yield end, *found
+
+    def borrow_sockets(self) -> Iterator[TcpSocket]:
+        """Yield a duplicate of each TCP socket of the server, if it runs. The caller closes them."""
+        if pid := self.pid:
+            yield from borrow_sockets(pid)
 
     @property
     def has_crashed(self) -> bool:
@@ -211,11 +232,10 @@ class ToxiproxyServer:
             return
         ports = dialled_ports()
         stuck = [route for route in routes if (route.via or route.upstream).port in ports]
-        pid = self.pid
-        if not stuck or pid is None:
+        if not stuck:
             return
         with contextlib.ExitStack() as end:
-            sockets = [end.enter_context(borrowed) for borrowed in borrow_sockets(pid)]
+            sockets = [end.enter_context(borrowed) for borrowed in self.borrow_sockets()]
             for own in sockets:  # Listeners come first, or a proxy would dial again for its next connection.
                 if own.info().state == LISTEN and self.routes_by_listener.get(own.local_address()) in stuck:
                     own.shutdown(socket.SHUT_RDWR)

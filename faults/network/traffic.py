@@ -6,7 +6,6 @@ from typing import NamedTuple
 
 from faults.host import host
 from faults.links import Activity, Link, Route
-from faults.network.sockets import socket_inodes
 from faults.network.toxiproxy import ToxiproxyServer
 from faults.unpatched import time
 
@@ -35,21 +34,11 @@ class ByteCounter:
         connections = {connection.inode: connection for connection in host.open_connections()}
         self._counted = {inode: counted for inode, counted in self._counted.items() if inode in connections}
         for source in {route.link.source for route in routes}:
-            server = self._servers[source]
-            pid = server.pid
-            if pid is None:
-                continue
-            by_port = {route.listen.port: route for route in server.routes}
-            for inode in connections.keys() & socket_inodes(pid):
-                connection = connections[inode]
-                received = connection.bytes_received()
-                growth = received - self._counted.get(inode, 0)
-                self._counted[inode] = received
-                local, remote = connection.addresses()
-                if route := by_port.get(local.port):
-                    self.from_source[route] += growth
-                elif route := server.routes_by_upstream.get(remote):
-                    self.from_target[route] += growth
+            for end, route, sender in self._servers[source].own_connections(connections.values()):
+                received = end.bytes_received()
+                totals = self.from_source if sender == source else self.from_target
+                totals[route] += received - self._counted.get(end.inode, 0)
+                self._counted[end.inode] = received
 
     def count_if_due(self, routes: Collection[Route]) -> None:
         """Call `count` if it is due. Its intervals grow up to `MAX_PAUSE_S`, and start over when `routes` changes."""
