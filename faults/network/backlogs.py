@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 
 from faults.host import host
 from faults.links import LinkState, Route
-from faults.network.toxics import Streams, defer_while_cut, has_delay, is_refused
+from faults.network.toxics import Streams, defer_while_cut, has_delay
 from faults.network.toxiproxy import ToxiproxyServer
 from faults.unpatched import time
 
@@ -61,7 +61,7 @@ class Backlogs:
             (route, index)
             for route, streams in targets.items()
             for index, (old, new) in enumerate(zip(applied[route], streams, strict=True))
-            if old != new and not (old.cut or new.cut or is_refused(streams))
+            if old != new and not (old.cut or new.cut or streams.is_refused)
         ]
         backlogs = self._measure(changing)
         stuck = self._find_stuck(backlogs)

@@ -24,19 +24,7 @@ from faults.network.backlogs import Backlogs
 from faults.network.child_sockets import reset_on_exit
 from faults.network.firewall import SETTLE_POLL_S, Firewall, Rules
 from faults.network.sockets import accept_queue
-from faults.network.toxics import (
-    REFUSING_STREAMS,
-    Streams,
-    Toxics,
-    UserChange,
-    adds_cut,
-    duplex_streams,
-    is_held,
-    is_refused,
-    place_toxics,
-    refusing,
-    settings,
-)
+from faults.network.toxics import REFUSING_STREAMS, Streams, Toxics, UserChange, adds_cut, duplex_streams, place_toxics
 from faults.network.toxiproxy import ToxiproxyError, ToxiproxyServer, stop_servers
 from faults.network.traffic import ActivityMeter, ByteCounter
 from faults.unpatched import time
@@ -156,7 +144,7 @@ class ToxiproxyNetwork:
     def undoes(self, change: UserChange, link: Link, effect: LinkState) -> bool:
         """Return whether the user's change to a proxy has removed any part of a fault's `effect` on `link`."""
         alone = dict.fromkeys(self.faults.states, UP) | {link: effect}
-        return not change.removed.isdisjoint(settings(self._streams(change.route, alone)))
+        return not change.removed.isdisjoint(self._streams(change.route, alone).settings())
 
     # Faults that are not link states
 
@@ -321,7 +309,7 @@ class ToxiproxyNetwork:
         if self._firewall.rules.get(route):
             return True
         if not host.is_listening(route.upstream):
-            return is_held(self._toxics.applied[route]) or not host.is_listening(route.listen)
+            return self._toxics.applied[route].is_held or not host.is_listening(route.listen)
         is_shut = route in self._firewall.rules or not host.is_listening(route.listen)
         with contextlib.suppress(ToxiproxyError, OSError):  # The next poll reports it.
             if is_shut and self._state_of(route).cut is not Mode.REFUSE:
@@ -425,7 +413,7 @@ class ToxiproxyNetwork:
         rules = {}
         for route, streams in wanted.items():
             senders = [node for node, state in zip(route.link, streams, strict=True) if state.cut is Mode.BLACKHOLE]
-            is_disabled = is_refused(streams) or is_refused(self._toxics.applied[route])
+            is_disabled = streams.is_refused or self._toxics.applied[route].is_refused
             takes_no_connection = route in self._booting or route in self._crowded
             if senders or (takes_no_connection and not is_disabled):
                 rules[route] = frozenset(senders)
@@ -456,13 +444,13 @@ class ToxiproxyNetwork:
         for route in self._backed_up:
             if not adds_cut(self._toxics.applied[route], wanted[route]):
                 wanted[route] = self._toxics.applied[route]
-        disabled = {route for route, streams in self._toxics.applied.items() if is_refused(streams)}
-        refused = {route for route, streams in wanted.items() if is_refused(streams)}
+        disabled = {route for route, streams in self._toxics.applied.items() if streams.is_refused}
+        refused = {route for route, streams in wanted.items() if streams.is_refused}
         self._connections.update(self._open_connections(refused - disabled))
         self._firewall.stand_in_for(disabled & rules.keys())
         for route in self._closed - rules.keys():
-            if not is_held(wanted[route]):
-                wanted[route] = refusing(wanted[route])
+            if not wanted[route].is_held:
+                wanted[route] = wanted[route].refusing()
         wanted |= {route: self._toxics.applied[route] for route in self._changed_by_user}
         abandoned = [route for route in self.routes if route.link.source in self._ended]
         steps = self._backlogs.next_steps(self._toxics.applied, wanted)

@@ -38,6 +38,29 @@ class Streams(NamedTuple):
     """The stream from the side that opened the connection."""
     down: LinkState
 
+    @property
+    def is_refused(self) -> bool:
+        """Whether the proxy is disabled."""
+        return self.up.cut is Mode.REFUSE
+
+    @property
+    def is_held(self) -> bool:
+        return Mode.HOLD in (self.up.cut, self.down.cut)
+
+    def named(self) -> Iterator[tuple[str, LinkState]]:
+        return zip(STREAMS, self, strict=True)
+
+    def settings(self) -> set[str]:
+        """Return the names of the proxy's toxics, and `DISABLED` if the proxy is disabled."""
+        names = set(_toxics(self))
+        return names | {DISABLED} if self.is_refused else names
+
+    def refusing(self) -> "Streams":
+        """Return the state with the proxy disabled. Only custom toxics remain, so that the user can remove them."""
+        if not (self.up.toxics or self.down.toxics):
+            return REFUSING_STREAMS
+        return Streams(LinkState(cut=Mode.REFUSE, toxics=self.up.toxics), LinkState(toxics=self.down.toxics))
+
 
 CLEAR = Streams(UP, UP)
 REFUSING_STREAMS = Streams(LinkState(cut=Mode.REFUSE), UP)
@@ -63,26 +86,13 @@ class UserChange(NamedTuple):
     added: Sequence[Cut | Toxic]
 
 
-def settings(streams: Streams) -> set[str]:
-    """Return the names of a proxy's toxics, and `DISABLED` if it is disabled."""
-    names = set(_toxics(streams))
-    return names | {DISABLED} if is_refused(streams) else names
-
-
-def refusing(streams: Streams) -> Streams:
-    """Return the state of a disabled proxy, with only the custom `toxics` of `streams`, which the user may remove."""
-    if not (streams.up.toxics or streams.down.toxics):
-        return REFUSING_STREAMS
-    return Streams(LinkState(cut=Mode.REFUSE, toxics=streams.up.toxics), LinkState(toxics=streams.down.toxics))
-
-
 def place_toxics(streams: Streams, route: Route, own: LinkState) -> Streams:
     """Return `streams` with each toxic that specifies "upstream" or "downstream" on that stream only.
 
     Those toxics come from `own`, the state of the route's link.
     """
     states = []
-    for stream, state in zip(STREAMS, streams, strict=True):
+    for stream, state in streams.named():
         along_link = [toxic for toxic in state.toxics if not toxic.stream]
         on_stream = [toxic for toxic in own.toxics if toxic.stream == stream and toxic.proxy in ("", route.suffix)]
         toxics = (*along_link, *on_stream)
@@ -97,15 +107,6 @@ def duplex_streams(forward: LinkState, reverse: LinkState) -> Streams:
     if reverse.cut is Mode.REFUSE:
         return Streams(forward, replace(reverse, cut=Mode.BLACKHOLE))
     return Streams(forward, reverse)
-
-
-def is_refused(streams: Streams) -> bool:
-    """Return whether the proxy is disabled."""
-    return streams.up.cut is Mode.REFUSE
-
-
-def is_held(streams: Streams) -> bool:
-    return Mode.HOLD in (streams.up.cut, streams.down.cut)
 
 
 def has_delay(state: LinkState) -> bool:
@@ -134,7 +135,7 @@ class Toxics:
     def may_buffer(self, route: Route) -> bool:
         """Return whether a toxic of the route may have bytes that it has not delivered yet."""
         streams = self.applied[route]
-        return streams != CLEAR and not is_refused(streams)
+        return streams != CLEAR and not streams.is_refused
 
     def buffering(self) -> list[Route]:
         return [route for route in self.applied if self.may_buffer(route)]
@@ -163,7 +164,7 @@ class Toxics:
             proxy = proxies.get(route.name)
             upstream = server.discard_address if route in self._discarded else route.via or route.upstream
             is_intact = proxy and (proxy["listen"], proxy["upstream"]) == (str(route.listen), str(upstream))
-            if proxy and is_intact and (proxy["enabled"] or is_refused(self.applied[route])):
+            if proxy and is_intact and (proxy["enabled"] or self.applied[route].is_refused):
                 changes.append(self._read_toxics(server, route, proxy))
                 continue
             if proxy is None:
@@ -181,16 +182,16 @@ class Toxics:
             intact.add(DISABLED)
         added = [fault for name, fault in actual.items() if name not in intact]
         states = []
-        for stream, state in zip(STREAMS, previous, strict=True):
+        for stream, state in previous.named():
             effects = [fault.effect for fault in added if fault.stream == stream and fault.name not in OWN_NAMES]
             states.append(sum(effects, _intact_part(state, stream, intact)))
         self.applied[route] = Streams(*states)
-        for name in sorted(actual.keys() - settings(self.applied[route])):  # Half a hold, or a toxic to rename.
+        for name in sorted(actual.keys() - self.applied[route].settings()):  # Half a hold, or a toxic to rename.
             time.sleep(DELIVERY_S)
             server.call(partial(_proxy(route).destroy_toxic, name))
         if _must_close(previous, self.applied[route]):
             self.renew([route])
-        return UserChange(route, settings(previous) - intact, added)
+        return UserChange(route, previous.settings() - intact, added)
 
     def renew(self, routes: Collection[Route]) -> None:
         """Recreate these proxies, disabled and without toxics. That closes their connections."""
@@ -214,18 +215,18 @@ class Toxics:
         The `filtered` routes have firewall rules, so they keep their listener, which drops packets. The targets of the
         `closed` routes do not listen, and the sources of the `abandoned` ones have just exited.
         """
-        discarded = {route for route in closed if is_held(wanted[route])}
+        discarded = {route for route in closed if wanted[route].is_held}
         redirected = (discarded ^ self._discarded) - filtered
         self._discarded ^= redirected
         # Removing a toxic that buffers bytes of a dead connection can block Toxiproxy for five seconds.
-        dead = set(abandoned) | {route for route in wanted if is_refused(wanted[route])}
+        dead = set(abandoned) | {route for route in wanted if wanted[route].is_refused}
         dead |= {route for route in wanted if _must_close(self.applied[route], wanted[route])}
         may_block = {route for route in dead - filtered if self.may_buffer(route)}
         self.renew(redirected | may_block)
         changes = {}
         for route, previous in self.applied.items():
             streams = defer_while_cut(previous, wanted[route])
-            stays_disabled = route in filtered and is_refused(previous)
+            stays_disabled = route in filtered and previous.is_refused
             if streams != previous and not stays_disabled:
                 changes[route] = ProxyChange(_proxy(route), previous, streams)
         self._release_held(changes)
@@ -246,7 +247,7 @@ class Toxics:
     def _add_cuts(self, changes: Mapping[Route, ProxyChange]) -> None:
         # Record the cuts first, so that they are healed even if this call is interrupted.
         self.applied |= {route: change.wanted for route, change in changes.items()}
-        disabled = [route for route, change in changes.items() if is_refused(change.wanted)]
+        disabled = [route for route, change in changes.items() if change.wanted.is_refused]
         for server in self._servers.values():
             server.abort_dials([route for route in server.routes if route in disabled])
             if calls := new_cuts(changes[route] for route in server.routes if route in changes):
@@ -278,7 +279,7 @@ def released_holds(previous: Streams, wanted: Streams) -> list[str]:
     A program may have closed the held connection. Toxiproxy can clean it up only between two calls, and
     deadlocks if it removes the next toxic in the chain before that.
     """
-    if is_refused(wanted):
+    if wanted.is_refused:
         return []
     states = zip(STREAMS, previous, wanted, strict=True)
     return [f"{Mode.HOLD}_{stream}" for stream, was, now in states if was.cut is Mode.HOLD and now.cut is None]
@@ -316,7 +317,7 @@ def new_cuts(changes: Iterable[ProxyChange]) -> list[ProxyCall]:
 
 def _new_cuts(proxy: Any, previous: Streams, wanted: Streams) -> list[ProxyCall]:
     calls: list[ProxyCall] = []
-    if is_refused(wanted) and not is_refused(previous):
+    if wanted.is_refused and not previous.is_refused:
         calls.append(proxy.disable)
     old = _cuts_of(previous)
     calls += [_add_call(proxy, name, toxic) for name, toxic in _cuts_of(wanted).items() if name not in old]
@@ -344,7 +345,7 @@ def remaining_calls(proxy: Any, previous: Streams, wanted: Streams) -> Iterator[
             yield _add_call(proxy, name, toxic)
         elif name in old and old[name] != toxic:
             yield _update_call(proxy, name, toxic)
-    if is_refused(previous) and not is_refused(wanted):
+    if previous.is_refused and not wanted.is_refused:
         yield proxy.enable
 
 
@@ -368,7 +369,7 @@ def _update_call(proxy: Any, name: str, toxic: Mapping[str, Any]) -> ProxyCall:
 
 def _cuts_of(streams: Streams) -> dict[str, dict[str, Any]]:
     """Return the latency toxics that implement HOLD cuts on these streams, by name, in the order to add them."""
-    held = [stream for stream, state in zip(STREAMS, streams, strict=True) if state.cut is Mode.HOLD]
+    held = [stream for stream, state in streams.named() if state.cut is Mode.HOLD]
     by_name = {}
     for name, latency_ms in HOLD_MS.items():
         for stream in held:
@@ -380,7 +381,7 @@ def _cuts_of(streams: Streams) -> dict[str, dict[str, Any]]:
 def _toxics(streams: Streams) -> dict[str, dict[str, Any]]:
     """Return the toxics of both streams by name, cuts first."""
     by_name = _cuts_of(streams)
-    for stream, state in zip(STREAMS, streams, strict=True):
+    for stream, state in streams.named():
         if has_delay(state):
             attributes = {"latency": state.latency_ms, "jitter": state.jitter_ms}
             by_name[f"delay_{stream}"] = {"type": "latency", "stream": stream, "attributes": attributes}
