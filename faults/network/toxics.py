@@ -70,11 +70,65 @@ ProxyCall = Callable[[], object]
 
 
 class ProxyChange(NamedTuple):
-    """A state transition of one proxy."""
+    """A state transition of one proxy, in three steps: `released_holds`, `cut_calls` and `remaining_calls`."""
 
     proxy: Any
     previous: Streams
     wanted: Streams
+
+    def released_holds(self) -> list[str]:
+        """Return the names of the hold toxics to remove. Let their bytes drain before the `remaining_calls`.
+
+        A program may have closed the held connection. Toxiproxy can clean it up only between two calls, and
+        deadlocks if it removes the next toxic in the chain before that.
+        """
+        if self.wanted.is_refused:
+            return []
+        states = zip(STREAMS, self.previous, self.wanted, strict=True)
+        return [f"{Mode.HOLD}_{stream}" for stream, old, new in states if old.cut is Mode.HOLD and new.cut is None]
+
+    def cut_calls(self) -> Iterator[ProxyCall]:
+        if self.wanted.is_refused and not self.previous.is_refused:
+            yield self.proxy.disable
+        for name, toxic in _hold_toxics(self.wanted).items():
+            if name not in _hold_toxics(self.previous):
+                yield partial(self.proxy.add_toxic, name=name, **toxic)
+
+    def remaining_calls(self) -> Iterator[ProxyCall]:
+        """Yield the Toxiproxy API calls that complete the change, once holds are released and new cuts are added.
+
+        Do not pipeline these calls: Toxiproxy hangs if a toxic is removed microseconds after the one in front of it.
+        """
+        old = _toxics(self.previous)
+        new = _toxics(self.wanted)
+        cuts = _hold_toxics(self.wanted)
+        for name in self.released_holds():
+            del old[name]
+        for name in self.obstructing_limits():
+            old[name] = {**old[name], "attributes": {"rate": EASED_KIB_S}}
+            yield self._update_call(name, old[name])
+        for name in old:
+            if name not in new:
+                yield partial(self.proxy.destroy_toxic, quote(name))
+        for name, toxic in new.items():
+            if name not in old and name not in cuts:
+                yield partial(self.proxy.add_toxic, name=name, **toxic)
+            elif name in old and old[name] != toxic:
+                yield self._update_call(name, toxic)
+        if self.previous.is_refused and not self.wanted.is_refused:
+            yield self.proxy.enable
+
+    def obstructing_limits(self) -> list[str]:
+        """Return the bandwidth toxics to relax while a delay changes. A flush through them could take minutes."""
+        names = []
+        for stream, old, new in zip(STREAMS, self.previous, self.wanted, strict=True):
+            changes_delay = has_delay(old) and (old.latency_ms, old.jitter_ms) != (new.latency_ms, new.jitter_ms)
+            if changes_delay and old.rate_kib_s is not None and old.rate_kib_s < EASED_KIB_S:
+                names.append(f"limit_{stream}")
+        return names
+
+    def _update_call(self, name: str, toxic: Mapping[str, Any]) -> ProxyCall:
+        return partial(APIConsumer.post, f"/proxies/{self.proxy.name}/toxics/{quote(name)}", json=toxic)
 
 
 class UserChange(NamedTuple):
@@ -238,7 +292,7 @@ class Toxics:
         """Remove the holds that these changes end, and wait `DELIVERY_S` for their bytes to drain."""
         has_released = False
         for route, change in changes.items():
-            for toxic in released_holds(change.previous, change.wanted):
+            for toxic in change.released_holds():
                 self._servers[route.link.source].call(partial(change.proxy.destroy_toxic, toxic))
                 has_released = True
         if has_released:
@@ -254,12 +308,12 @@ class Toxics:
                 server.call_pipelined(calls)
 
     def _finish(self, server: ToxiproxyServer, changes: Collection[ProxyChange]) -> None:
-        needs_order = any(_obstructing_limits(change.previous, change.wanted) for change in changes)
+        needs_order = any(change.obstructing_limits() for change in changes)
         if changes and not needs_order and all(self.applied[route] == CLEAR for route in server.routes):
             server.reset()  # This is three times faster than healing link by link.
             return
         for change in changes:
-            for call in remaining_calls(*change):
+            for call in change.remaining_calls():
                 server.call(call)
 
 
@@ -271,18 +325,6 @@ def _must_close(previous: Streams, wanted: Streams) -> bool:
     changes = zip(previous, wanted, strict=True)
     ending = (toxic for old, new in changes for toxic in old.toxics if toxic not in new.toxics)
     return any(toxic.type in END_WITH_CONNECTIONS for toxic in ending)
-
-
-def released_holds(previous: Streams, wanted: Streams) -> list[str]:
-    """Return the names of the hold toxics to remove. Let their bytes drain before calling `remaining_calls`.
-
-    A program may have closed the held connection. Toxiproxy can clean it up only between two calls, and
-    deadlocks if it removes the next toxic in the chain before that.
-    """
-    if wanted.is_refused:
-        return []
-    states = zip(STREAMS, previous, wanted, strict=True)
-    return [f"{Mode.HOLD}_{stream}" for stream, was, now in states if was.cut is Mode.HOLD and now.cut is None]
 
 
 def defer_while_cut(previous: Streams, wanted: Streams) -> Streams:
@@ -310,64 +352,12 @@ def new_cuts(changes: Iterable[ProxyChange]) -> list[ProxyCall]:
     They go first so that nothing leaks when one cut replaces another, and are interleaved so that all proxies are cut
     at nearly the same time.
     """
-    calls_by_proxy = [_new_cuts(*change) for change in changes]
+    calls_by_proxy = [change.cut_calls() for change in changes]
     interleaved = chain.from_iterable(zip_longest(*calls_by_proxy))
     return [call for call in interleaved if call is not None]
 
 
-def _new_cuts(proxy: Any, previous: Streams, wanted: Streams) -> list[ProxyCall]:
-    calls: list[ProxyCall] = []
-    if wanted.is_refused and not previous.is_refused:
-        calls.append(proxy.disable)
-    old = _cuts_of(previous)
-    calls += [_add_call(proxy, name, toxic) for name, toxic in _cuts_of(wanted).items() if name not in old]
-    return calls
-
-
-def remaining_calls(proxy: Any, previous: Streams, wanted: Streams) -> Iterator[ProxyCall]:
-    """Yield the API calls that take a proxy from `previous` to `wanted`, after `released_holds` and `new_cuts`.
-
-    Do not pipeline these calls: Toxiproxy hangs if a toxic is removed microseconds after the one in front of it.
-    """
-    old = _toxics(previous)
-    new = _toxics(wanted)
-    cuts = _cuts_of(wanted)
-    for name in released_holds(previous, wanted):
-        del old[name]
-    for name in _obstructing_limits(previous, wanted):
-        old[name] = {**old[name], "attributes": {"rate": EASED_KIB_S}}
-        yield _update_call(proxy, name, old[name])
-    for name in old:
-        if name not in new:
-            yield partial(proxy.destroy_toxic, quote(name))
-    for name, toxic in new.items():
-        if name not in old and name not in cuts:
-            yield _add_call(proxy, name, toxic)
-        elif name in old and old[name] != toxic:
-            yield _update_call(proxy, name, toxic)
-    if previous.is_refused and not wanted.is_refused:
-        yield proxy.enable
-
-
-def _obstructing_limits(previous: Streams, wanted: Streams) -> list[str]:
-    """Return the bandwidth toxics to relax while a delay changes. Flushing bytes through them could take minutes."""
-    names = []
-    for stream, old, new in zip(STREAMS, previous, wanted, strict=True):
-        changes_delay = has_delay(old) and (old.latency_ms, old.jitter_ms) != (new.latency_ms, new.jitter_ms)
-        if changes_delay and old.rate_kib_s is not None and old.rate_kib_s < EASED_KIB_S:
-            names.append(f"limit_{stream}")
-    return names
-
-
-def _add_call(proxy: Any, name: str, toxic: Mapping[str, Any]) -> ProxyCall:
-    return partial(proxy.add_toxic, name=name, **toxic)
-
-
-def _update_call(proxy: Any, name: str, toxic: Mapping[str, Any]) -> ProxyCall:
-    return partial(APIConsumer.post, f"/proxies/{proxy.name}/toxics/{quote(name)}", json=toxic)
-
-
-def _cuts_of(streams: Streams) -> dict[str, dict[str, Any]]:
+def _hold_toxics(streams: Streams) -> dict[str, dict[str, Any]]:
     """Return the latency toxics that implement HOLD cuts on these streams, by name, in the order to add them."""
     held = [stream for stream, state in streams.named() if state.cut is Mode.HOLD]
     by_name = {}
@@ -380,7 +370,7 @@ def _cuts_of(streams: Streams) -> dict[str, dict[str, Any]]:
 
 def _toxics(streams: Streams) -> dict[str, dict[str, Any]]:
     """Return the toxics of both streams by name, cuts first."""
-    by_name = _cuts_of(streams)
+    by_name = _hold_toxics(streams)
     for stream, state in streams.named():
         if has_delay(state):
             attributes = {"latency": state.latency_ms, "jitter": state.jitter_ms}

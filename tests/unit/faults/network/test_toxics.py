@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from faults.links import LinkState, Mode
-from faults.network.toxics import CLEAR, REFUSING_STREAMS, ProxyChange, Streams, new_cuts, remaining_calls
+from faults.network.toxics import CLEAR, REFUSING_STREAMS, ProxyChange, Streams, new_cuts
 
 HOLD = Streams(LinkState(cut=Mode.HOLD), LinkState(cut=Mode.HOLD))
 
@@ -33,6 +33,6 @@ def test_cuts_are_interleaved_across_proxies() -> None:
 def test_new_cut_is_added_before_old_cut_is_removed() -> None:
     calls: list[str] = []
     change = ProxyChange(Proxy("a", calls), REFUSING_STREAMS, HOLD)
-    for call in (*new_cuts([change]), *remaining_calls(*change)):
+    for call in (*new_cuts([change]), *change.remaining_calls()):
         call()
     assert calls.index("a + hold_upstream") < calls.index("a enabled")
