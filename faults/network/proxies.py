@@ -184,7 +184,7 @@ class ToxiproxyNetwork:
         with self.faults.lock:
             if self._drops_packets:
                 count = self._firewall.reset(routes)
-                routes = self._buffering(routes)
+                routes = self._toxics.buffering(routes)
             else:
                 count = self._open_connections(routes).total()
             if routes:
@@ -231,7 +231,7 @@ class ToxiproxyNetwork:
     def count_bytes(self) -> None:
         """Update byte counts of proxies with toxics. Call this before a kill: closed sockets lose their counters."""
         with self.faults.lock:
-            if routes := self._toxics.buffering():
+            if routes := self._toxics.buffering(self.routes):
                 self._bytes.count(routes)
 
     def leaks(self) -> set[Link]:
@@ -258,10 +258,6 @@ class ToxiproxyNetwork:
             reverse = [route for route in reverse if route.link.source in self._clients]
         return own, reverse
 
-    def _buffering(self, routes: Iterable[Route]) -> list[Route]:
-        """Return those of the routes whose toxics may have undelivered bytes."""
-        return [route for route in routes if self._toxics.may_buffer(route)]
-
     def _open_connections(self, routes: Collection[Route]) -> Counter[Route]:
         if not routes:
             return Counter()
@@ -276,7 +272,7 @@ class ToxiproxyNetwork:
         with self.faults.lock:
             self.sync_with_nodes()
             self._firewall.maintain()
-            self._bytes.count_if_due(self._toxics.buffering())
+            self._bytes.count_if_due(self._toxics.buffering(self.routes))
 
     def sync_with_nodes(self) -> None:
         """Close links to dead nodes, reopen links to nodes that listen again, and restart Toxiproxy if it died.
@@ -466,7 +462,7 @@ class ToxiproxyNetwork:
         """
         healing = {route for route, senders in self._firewall.rules.items() if senders.difference(rules.get(route, ()))}
         waiting = self._firewall.retransmitting(self._backed_up)
-        return frozenset(self._buffering(healing | waiting))
+        return frozenset(self._toxics.buffering(healing | waiting))
 
     def _call_with_restart(self, request: Callable[[], T]) -> T:
         """Return `request()`. On a ToxiproxyError, restart all servers, restore the faults and retry once."""

@@ -186,13 +186,9 @@ class Toxics:
         """Start tracking a newly started server, which must already be in `servers`."""
         self.applied = {**self.applied, **dict.fromkeys(server.routes, CLEAR)}
 
-    def may_buffer(self, route: Route) -> bool:
-        """Return whether a toxic of the route may have bytes that it has not delivered yet."""
-        streams = self.applied[route]
-        return streams != CLEAR and not streams.is_refused
-
-    def buffering(self) -> list[Route]:
-        return [route for route in self.applied if self.may_buffer(route)]
+    def buffering(self, routes: Iterable[Route]) -> list[Route]:
+        """Return the `routes` with a toxic that may have undelivered bytes."""
+        return [route for route in routes if self.applied[route] != CLEAR and not self.applied[route].is_refused]
 
     def deviations(self) -> dict[Link, LinkState]:
         """Query Toxiproxy, and return the actual state of each link that differs from the state last applied.
@@ -275,7 +271,7 @@ class Toxics:
         # Removing a toxic that buffers bytes of a dead connection can block Toxiproxy for five seconds.
         dead = set(abandoned) | {route for route in wanted if wanted[route].is_refused}
         dead |= {route for route in wanted if _must_close(self.applied[route], wanted[route])}
-        may_block = {route for route in dead - filtered if self.may_buffer(route)}
+        may_block = set(self.buffering(dead - filtered))
         self.renew(redirected | may_block)
         changes = {}
         for route, previous in self.applied.items():
