@@ -69,8 +69,6 @@ class Route:
     port_name: str = ""
     via: Address | None = None
     """A relay to `upstream`, which the proxy dials in its place."""
-    discard: Address | None = None
-    """A stand-in for a target that is down, which the proxy dials in place of both."""
 
     @property
     def name(self) -> str:

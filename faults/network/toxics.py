@@ -247,9 +247,7 @@ class Toxics:
         """Recreate these proxies, disabled and without toxics. That closes their connections."""
         for server in self._servers.values():
             if own := [route for route in server.routes if route in routes]:
-                discarded = self._discarded.intersection(own)
-                redirected = {route: replace(route, discard=server.discard_address) for route in discarded}
-                server.renew([redirected.get(route, route) for route in own])
+                server.renew(own, self._discarded)
                 self.applied |= dict.fromkeys(own, REFUSING_STREAMS)
 
     def apply(

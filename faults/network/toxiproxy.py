@@ -220,11 +220,11 @@ class ToxiproxyServer:
         """Enable all proxies and remove all toxics in one call."""
         self.call(Toxiproxy().reset)
 
-    def renew(self, routes: Collection[Route]) -> None:
-        """Recreate these proxies, disabled and without toxics."""
+    def renew(self, routes: Collection[Route], discarded: Collection[Route]) -> None:
+        """Recreate these proxies, disabled and without toxics. The `discarded` ones forward to `discard_address`."""
         self.abort_dials(routes)
         self.call_pipelined(partial(APIConsumer.delete, f"/proxies/{route.name}") for route in routes)
-        self.populate(routes, enabled=False)
+        self.populate(routes, discarded, enabled=False)
 
     def abort_dials(self, routes: Collection[Route]) -> None:
         """Abort these proxies' pending connection attempts, which would block disabling or deleting the proxies."""
@@ -243,13 +243,13 @@ class ToxiproxyServer:
                 if own.info().state == SYN_SENT and self.routes_by_upstream.get(own.dialled_address()) in stuck:
                     own.reset()
 
-    def populate(self, routes: Iterable[Route], *, enabled: bool = True) -> None:
+    def populate(self, routes: Iterable[Route], discarded: Collection[Route] = (), *, enabled: bool) -> None:
         # Always set `listen`, or Toxiproxy binds to every interface.
         proxies = [
             {
                 "name": route.name,
                 "listen": str(route.listen),
-                "upstream": str(route.discard or route.via or route.upstream),
+                "upstream": str(self.discard_address if route in discarded else route.via or route.upstream),
                 "enabled": enabled,
             }
             for route in routes
