@@ -5,7 +5,6 @@ An option that is set on a duplicate also applies to the original, and the conne
 
 import contextlib
 import ctypes
-import errno
 import functools
 import os
 import signal
@@ -18,7 +17,7 @@ from faults.host import host
 from faults.links import LOCALHOST, Address
 from faults.processes import proc
 from faults.processes.managed import launch
-from faults.syscalls.pidfd import PIDFD_GETFD, pidfd_open
+from faults.syscalls.pidfd import pidfd_getfd, pidfd_open
 from faults.unpatched import time
 
 # Linux socket options that Python does not define
@@ -129,7 +128,11 @@ def borrow_sockets(pid: int) -> Iterator[TcpSocket]:
     Raises OSError if the kernel forbids that, or if this process has no descriptors left.
     """
     try:
-        yield from _borrow_sockets(pid)
+        with pidfd_open(pid) as process:
+            for name in os.listdir(f"/proc/{pid}/fd"):  # noqa: PTH208
+                duplicate = pidfd_getfd(process, int(name))
+                if duplicate >= 0 and (borrowed := _adopt_if_tcp(duplicate)):
+                    yield borrowed
     except (ProcessLookupError, FileNotFoundError):
         pass
     except PermissionError:
@@ -141,22 +144,6 @@ def _is_exiting(pid: int) -> bool:
     """Return whether a process has released its memory. From then on, only root may list its descriptors."""
     statm = proc.read(f"{pid}/statm")
     return not statm or statm.startswith(b"0 ")
-
-
-def _borrow_sockets(pid: int) -> Iterator[TcpSocket]:
-    with contextlib.ExitStack() as end:
-        process = pidfd_open(pid)
-        end.callback(_LIBC.close, process)
-        for name in os.listdir(f"/proc/{pid}/fd"):  # noqa: PTH208
-            duplicate = _LIBC.syscall(PIDFD_GETFD, process, int(name), 0)
-            if duplicate < 0:
-                code = ctypes.get_errno()
-                if code != errno.EBADF:  # The process may just have closed it.
-                    raise OSError(code, os.strerror(code))
-                continue
-            borrowed = _adopt_if_tcp(duplicate)
-            if borrowed is not None:
-                yield borrowed
 
 
 def _adopt_if_tcp(descriptor: int) -> TcpSocket | None:

@@ -10,7 +10,6 @@ that frees nothing for later calls.
   programs that rename such a file into place.
 """
 
-import ctypes
 import fcntl
 import os
 import stat
@@ -20,7 +19,7 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 
 from faults.disk.tracked_file import BLOCK_BYTES, STAT_BLOCK_BYTES, round_up
-from faults.syscalls.pidfd import PIDFD_GETFD, pidfd_open
+from faults.syscalls.pidfd import pidfd_getfd, pidfd_open
 from faults.syscalls.seccomp import UNREADABLE, WRITE_CALLS, Syscall
 from faults.syscalls.syscall_files import BY_NAME, position_and_flags
 
@@ -149,20 +148,12 @@ def _write_part(call: Syscall, length: int) -> int:
     buffers = call.read_vectors(pointer, count) if "writev" in call.name else [(pointer, count)]
     data = b"".join(call.read_memory(start, min(size, length)) for start, size in buffers)[:length]
     has_offset = call.name.startswith("pwrite") and offset != CURRENT_OFFSET
-    shared = _duplicate(call, descriptor)
+    with pidfd_open(int(call.status_field("Tgid"))) as process:
+        shared = pidfd_getfd(process, descriptor)
     try:
         return os.pwritev(shared, [data], offset if has_offset else -1, flags if call.name == "pwritev2" else 0)
     finally:
         os.close(shared)
-
-
-def _duplicate(call: Syscall, descriptor: int) -> int:
-    """Return a duplicate of the caller's descriptor, or -1 if the kernel refuses one."""
-    process = pidfd_open(int(call.status_field("Tgid")))
-    try:
-        return int(ctypes.CDLL(None).syscall(PIDFD_GETFD, process, descriptor, 0))
-    finally:
-        os.close(process)
 
 
 def _written_range(call: Syscall) -> tuple[int, int]:
