@@ -123,8 +123,7 @@ class Cut(OnLinks, frozen=True, kw_only=True):
     port: str = ""
     """The name of the only port to cut, as in the system config's [ports]. By default, all are cut."""
 
-    BEGAN: ClassVar[str] = "lost the links"
-
+    BEGAN = "lost the links"
     kind = "cut"
 
     @property
@@ -163,8 +162,7 @@ class Strand(OnLinks, frozen=True, kw_only=True):
     forever: bool = False
     """Whether the connections stay silent after the fault ends, so that the nodes must reconnect."""
 
-    BEGAN: ClassVar[str] = "had silent connections"
-
+    BEGAN = "had silent connections"
     kind = "strand"
     effect = LinkState(stranded=True)
 
@@ -193,9 +191,8 @@ class Reset(OnLinks, frozen=True, kw_only=True):
     Example: ``cluster.begin(Reset(sources=["leader"]))``
     """
 
-    BEGAN: ClassVar[str] = "lost the connections"
-    IS_INSTANT: ClassVar[bool] = True
-
+    BEGAN = "lost the connections"
+    IS_INSTANT = True
     kind = "reset"
     state = "reset"
 
@@ -216,8 +213,7 @@ class Delay(OnLinks, frozen=True, kw_only=True):
     latency_ms: Milliseconds
     jitter_ms: Milliseconds = 0
 
-    BEGAN: ClassVar[str] = "had slow links"
-
+    BEGAN = "had slow links"
     kind = "delay"
 
     @property
@@ -245,8 +241,7 @@ class Bandwidth(OnLinks, frozen=True, kw_only=True):
 
     rate_kib_s: Annotated[int, msgspec.Meta(ge=1, le=1_048_576)]
 
-    BEGAN: ClassVar[str] = "had limited links"
-
+    BEGAN = "had limited links"
     kind = "bandwidth"
 
     @property
@@ -278,8 +273,7 @@ class Toxic(OnLinks, frozen=True, kw_only=True):
     name: str = ""
     """With `stream`, the toxic's name in Toxiproxy."""
 
-    BEGAN: ClassVar[str] = "had a toxic on the links"
-
+    BEGAN = "had a toxic on the links"
     kind = "toxic"
 
     def __post_init__(self) -> None:
@@ -352,8 +346,7 @@ class PacketLoss(OnLinks, frozen=True, kw_only=True):
 
     loss: Annotated[float, msgspec.Meta(gt=0, le=1)]
 
-    BEGAN: ClassVar[str] = "had lossy links"
-
+    BEGAN = "had lossy links"
     kind = "packet_loss"
 
     def __post_init__(self) -> None:
@@ -383,8 +376,7 @@ class MessageFaults(LinkFault, frozen=True, kw_only=True):
     duplication: Probability = 0.0
     reordering: Probability = 0.0
 
-    BEGAN: ClassVar[str] = "had noisy links"
-
+    BEGAN = "had noisy links"
     kind = "message_faults"
 
     @property

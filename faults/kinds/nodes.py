@@ -131,8 +131,7 @@ class Shutdown(Stop, frozen=True):
     upgrade: bool = False
     """Whether the node restarts with the last of the system's versions, as listed in ``etcd@3.5.17,etcd@3.6.14``."""
 
-    BLOCKS: ClassVar[bool] = True
-
+    BLOCKS = True
     kind = "shutdown"  # An upgrade counts once the new version has run.
 
     @property
@@ -170,8 +169,7 @@ class PowerLoss(Stop, frozen=True):
 
     nodes: Annotated[tuple[Name, ...], msgspec.Meta(min_length=1)]
 
-    NAMES: ClassVar[tuple[str, ...]] = ("nodes",)
-
+    NAMES = ("nodes",)
     kind = "power_loss"
     state = "without power"
 
@@ -345,9 +343,8 @@ class SlowDisk(DiskFault, frozen=True):
 
     latency_ms: Milliseconds
 
-    COUNTER: ClassVar[str] = "slow"
-    OUTLASTS_RESTART: ClassVar[bool] = True
-
+    COUNTER = "slow"
+    OUTLASTS_RESTART = True
     kind = "slow_disk"
 
     @property
@@ -372,9 +369,8 @@ class FullDisk(DiskFault, frozen=True):
     Example: ``with cluster.inject(FullDisk("leader")):``
     """
 
-    COUNTER: ClassVar[str] = "full"
-    ADVICE: ClassVar[str] = "needed no more space in {data} meanwhile; keep its files there, or let it preallocate less"
-
+    COUNTER = "full"
+    ADVICE = "needed no more space in {data} meanwhile; keep its files there, or let it preallocate less"
     kind = "full_disk"
     state = "out of disk space"
     effect = NodeState(disk_full=True)
@@ -393,8 +389,7 @@ class FailedFsync(DiskFault, frozen=True):
     Example: ``with cluster.inject(FailedFsync("leader")):``
     """
 
-    COUNTER: ClassVar[str] = "failed"
-
+    COUNTER = "failed"
     kind = "failed_fsync"
     state = "set to fail the next fsync"
     effect = NodeState(fsync_fails=True)
@@ -412,8 +407,7 @@ class ClockDrift(NodeFault, frozen=True):
     node: Name
     rate: Annotated[float, msgspec.Meta(ge=0, le=100)]
 
-    OUTLASTS_RESTART: ClassVar[bool] = True
-
+    OUTLASTS_RESTART = True
     kind = "clock_drift"
 
     @property
@@ -438,8 +432,7 @@ class ClockJump(NodeFault, frozen=True):
     node: Name
     offset_s: Annotated[int, msgspec.Meta(ge=-(10**9), le=10**9)]
 
-    OUTLASTS_RESTART: ClassVar[bool] = True
-
+    OUTLASTS_RESTART = True
     kind = "clock_jump"
 
     @property
@@ -471,8 +464,7 @@ class Move(NodeFault, frozen=True):
 
     node: Name
 
-    OUTLASTS_RESTART: ClassVar[bool] = True
-
+    OUTLASTS_RESTART = True
     kind = "move"
     state = "moved to another address"
 
@@ -490,8 +482,7 @@ class JoinAtWrongAddress(NodeFault, frozen=True):
 
     node: Name
 
-    OUTLASTS_RESTART: ClassVar[bool] = True
-
+    OUTLASTS_RESTART = True
     kind = "move"
     state = "joined at a wrong address"
 
