@@ -7,6 +7,7 @@ import itertools
 import os
 import tempfile
 import weakref
+from dataclasses import dataclass
 from pathlib import Path
 
 CHUNK_BYTES = 1 << 20
@@ -17,8 +18,8 @@ class ChunkFile:
     """An anonymous temporary file in `folder` that stores chunks of bytes. It is closed once nothing refers to it."""
 
     def __init__(self, folder: Path) -> None:
-        self._file = tempfile.TemporaryFile(dir=folder, buffering=0)  # noqa: SIM115
-        weakref.finalize(self, self._file.close)
+        self.file = tempfile.TemporaryFile(dir=folder, buffering=0)  # noqa: SIM115
+        weakref.finalize(self, self.file.close)
         self._new_offsets = itertools.count(step=CHUNK_BYTES)
         self._free_offsets: list[int] = []
 
@@ -27,28 +28,25 @@ class ChunkFile:
         offset = self._free_offsets.pop() if self._free_offsets else next(self._new_offsets)
         chunk = StoredChunk(self, offset, len(content))
         weakref.finalize(chunk, self._free_offsets.append, offset)
-        if os.pwrite(self._file.fileno(), content, offset) < len(content):
+        if os.pwrite(self.file.fileno(), content, offset) < len(content):
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         return chunk
 
-    def read(self, offset: int, length: int) -> bytes:
-        return os.pread(self._file.fileno(), length, offset)
 
-
+@dataclass(frozen=True)
 class StoredChunk:
-    """Immutable bytes in a `ChunkFile`. A slice reads them."""
+    """Immutable bytes in a `ChunkFile`. Slicing, as in ``chunk[:10]``, reads them from the disk."""
 
-    def __init__(self, file: ChunkFile, offset: int, length: int) -> None:
-        self._file = file
-        self._offset = offset
-        self._length = length
+    owner: ChunkFile
+    offset: int
+    length: int
 
     def __len__(self) -> int:
-        return self._length
+        return self.length
 
     def __getitem__(self, span: slice) -> bytes:
-        start, stop, _ = span.indices(self._length)
-        return self._file.read(self._offset + start, max(0, stop - start))
+        start, stop, _ = span.indices(self.length)
+        return os.pread(self.owner.file.fileno(), max(0, stop - start), self.offset + start)
 
 
 Chunk = bytes | StoredChunk
