@@ -45,10 +45,14 @@ class ZooKeeperDecoder:
         while True:
             packet = yield from _take_packet(stream)
             number, operation = REQUEST_HEADER.unpack_from(packet)
+            arguments = io.BytesIO(packet[REQUEST_HEADER.size :])
             if operation in WRITES:
-                self._on_write(number, WRITES[operation], packet[REQUEST_HEADER.size :])
+                write = _single_write(WRITES[operation], arguments)
+                complete = self._report(write)
+                can_vanish = write.effect is RequestEffect.SET_OR_DELETE
+                self._pending[number] = partial(_complete_refusal, complete) if can_vanish else complete
             elif operation == MULTI:
-                self._pending[number] = self._report(_transaction(io.BytesIO(packet[REQUEST_HEADER.size :])))
+                self._pending[number] = self._report(_transaction(arguments))
             elif operation not in READS:
                 self._pending[number] = self._report(Write(f"operation {operation}"))
 
@@ -61,27 +65,15 @@ class ZooKeeperDecoder:
             if complete and (not error or error in REFUSALS):
                 complete(Outcome.FAILED if error else Outcome.OK)
 
-    def _on_write(self, number: int, command: str, arguments: bytes) -> None:
-        """Decode and report a create, setData or delete.
 
-        `number` is the request's xid. `arguments` begins with the path, and ends with the create mode or the expected
-        version.
-        """
-        source = io.BytesIO(arguments)
-        path = as_key(_read_bytes(source))
-        digests = () if command == "delete" else (value_digest(_read_bytes(source)),)
-        (last,) = INT.unpack(arguments[-INT.size :])
-        keys = (path.removeprefix("/"), path)
-        write = Write(command, keys, is_understood=True, effect=_effect_of(command, last), digests=digests)
-        if command != "create" and last == ANY_VERSION:
-            write = write._replace(plain_as="delete" if command == "delete" else "put")
-        elif command == "create" and last == PERSISTENT:
-            write = write._replace(plain_as="put")
-        elif command == "create" and last in SEQUENTIAL:
-            write = write._replace(keys=(), ranges=tuple((f"{key}0", f"{key}:") for key in keys))  # ":" follows "9".
-        complete = self._report(write)
-        can_vanish = write.effect is RequestEffect.SET_OR_DELETE
-        self._pending[number] = partial(_complete_refusal, complete) if can_vanish else complete
+def _single_write(command: str, arguments: io.BytesIO) -> Write:
+    """Decode a create, setData or delete that is not part of a transaction."""
+    write, mode_or_version = _read_operation(command, arguments)
+    if command == "create" and mode_or_version in SEQUENTIAL:
+        return write._replace(keys=(), ranges=tuple((f"{key}0", f"{key}:") for key in write.keys))  # ":" follows "9".
+    if mode_or_version == (PERSISTENT if command == "create" else ANY_VERSION):
+        return write._replace(plain_as="delete" if command == "delete" else "put")
+    return write
 
 
 def _transaction(arguments: io.BytesIO) -> Write:
@@ -94,25 +86,28 @@ def _transaction(arguments: io.BytesIO) -> Write:
         if is_done:
             write = Write("multi", tuple(keys), effect=combined_effect(effects), digests=tuple(digests))
             return write._replace(is_understood=RequestEffect.SET_OR_DELETE not in effects)
-        command = "check" if operation == CHECK else WRITES[operation]
-        path = as_key(_read_bytes(arguments))
-        if command in ("create", "setData"):
-            digests.append(value_digest(_read_bytes(arguments)))
-        if command == "create":
-            for _ in range(_read_int(arguments)):  # Each entry of the ACL has permissions, a scheme and an ID.
-                _read_int(arguments)
-                _read_bytes(arguments)
-                _read_bytes(arguments)
-        mode_or_version = _read_int(arguments)
-        if command != "check":
-            keys += [path.removeprefix("/"), path]
-            effects.add(_effect_of(command, mode_or_version))
+        step, _ = _read_operation("check" if operation == CHECK else WRITES[operation], arguments)
+        if operation != CHECK:
+            keys += step.keys
+            effects.add(step.effect)
+            digests += step.digests
 
 
-def _effect_of(command: str, mode_or_version: int) -> RequestEffect:
+def _read_operation(command: str, arguments: io.BytesIO) -> tuple[Write, int]:
+    """Read the arguments of one operation. Return its write, and its create mode or the version that it expects."""
+    path = as_key(_read_bytes(arguments))
+    digests = (value_digest(_read_bytes(arguments)),) if command in ("create", "setData") else ()
+    if command == "create":
+        for _ in range(_read_int(arguments)):  # Each entry of the ACL has permissions, a scheme and an ID.
+            _read_int(arguments)
+            _read_bytes(arguments)
+            _read_bytes(arguments)
+    mode_or_version = _read_int(arguments)
+    effect = RequestEffect.DELETE if command == "delete" else RequestEffect.SET
     if command == "create" and mode_or_version != PERSISTENT:
-        return RequestEffect.SET_OR_DELETE
-    return RequestEffect.DELETE if command == "delete" else RequestEffect.SET
+        effect = RequestEffect.SET_OR_DELETE
+    keys = (path.removeprefix("/"), path)
+    return Write(command, keys, is_understood=True, effect=effect, digests=digests), mode_or_version
 
 
 def _read_int(source: io.BytesIO) -> int:
