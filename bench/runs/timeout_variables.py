@@ -39,7 +39,7 @@ def ignored_variables(system: SystemDefinition) -> list[str]:
 
 
 def _applicable_variables(system: SystemDefinition) -> list[str]:
-    return [name for name, field in FIELDS.items() if os.environ.get(name) and system.follows(field)]
+    return [name for name, field in FIELDS.items() if os.environ.get(name) and system.uses_setting(field)]
 
 
 def _seconds(name: str) -> float:

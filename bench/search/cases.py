@@ -109,7 +109,7 @@ class SearchSpace(NamedTuple):
             ),
             sizes=tuple(size for size in sizes if fitting(runnable, size)),
             workloads=tuple(workload.name for workload in workloads if workload.checks == default.checks),
-            settings=tuple(filter(system.follows, NodeSettings.__struct_fields__)),
+            settings=tuple(filter(system.uses_setting, NodeSettings.__struct_fields__)),
         )
 
     def _why_not_runnable(self, rounds: Sequence[RoundSpec], without: Collection[str]) -> str:

@@ -163,7 +163,7 @@ def impossible(system: SystemSpec, name: str, needs: Collection[str], left_out: 
         if reason := why_unsupported_here(need, system):
             obstacles.append(MissingCapability(reason, _change_outside_config(need)))
             is_in_config = False
-        elif obstacle := definition.obstacle(need):
+        elif obstacle := definition.missing_capability(need):
             obstacles.append(obstacle)
     if any(need in left_out for need in needs):
         obstacles.append(MissingCapability("left out by --faults", "search without --faults"))

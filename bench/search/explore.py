@@ -29,7 +29,7 @@ from bench.search.search_result import SearchResult, read
 from bench.search.seeds import Ranges, count, difference, ranges_of, union
 from bench.search.shrink import size
 from bench.systems.bundle import Bundle
-from bench.systems.files import digest_of, with_mentioned
+from bench.systems.files import digest_of, with_referenced_files
 from faults.errors import UserError
 from faults.processes.signals import postponed
 
@@ -68,7 +68,7 @@ class Search:
         self.result = SearchResult(
             code=code_digest(),
             system=space.system.digest(),
-            own_rounds=digest_of(with_mentioned(runner.round_file)) if runner.round_file else "",
+            own_rounds=digest_of(with_referenced_files(runner.round_file)) if runner.round_file else "",
             space=space,
             seeds=seeds,
             ignored=ignored,

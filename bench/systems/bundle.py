@@ -6,7 +6,7 @@ import os
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from bench.systems.files import with_mentioned
+from bench.systems.files import with_referenced_files
 from bench.systems.spec import SystemSpec
 
 Contents = dict[str, tuple[bytes, bool]]
@@ -15,7 +15,7 @@ Contents = dict[str, tuple[bytes, bool]]
 
 def contents_of(first: Path) -> Contents:
     """Return (content, is executable) by relative path, for `first` and the files it refers to. Raises OSError."""
-    files = {str(file.relative_to(first.parent)): file for file in with_mentioned(first)}
+    files = {str(file.relative_to(first.parent)): file for file in with_referenced_files(first)}
     return {name: (file.read_bytes(), os.access(file, os.X_OK)) for name, file in files.items()}
 
 

@@ -55,9 +55,9 @@ class DirectTraffic:
         self._actions = Counter[str]()
         """The number of actions in progress on each node."""
         self._opened_by_actions: set[TcpConnection] = set()
-        self._carried: dict[TcpConnection, int] = {}
+        self._total_bytes: dict[TcpConnection, int] = {}
         """The bytes that each connection had carried at the last sample."""
-        self._excess = Counter[TcpConnection]()
+        self._client_bytes = Counter[TcpConnection]()
         """The bytes that each connection has carried between actions; in this process, minus those during actions."""
         self._clients: dict[TcpConnection, str] = {}
         """The process behind each connection that had traffic between actions, or "" if it is not a client."""
@@ -71,11 +71,17 @@ class DirectTraffic:
         """
         with self._lock:
             self._sample()
-            used = {connection: self._clients[connection] for connection in self._excess if self._is_used(connection)}
+            used = {
+                connection: self._clients[connection]
+                for connection in self._client_bytes
+                if self._is_bypass(connection)
+            }
             self._nodes = nodes
             self._is_relay = is_relay
-            self._carried = {TcpConnection(*ends): count for ends, count in host.connections(nodes)} if nodes else {}
-            self._excess.clear()
+            self._total_bytes = (
+                {TcpConnection(*ends): count for ends, count in host.connections(nodes)} if nodes else {}
+            )
+            self._client_bytes.clear()
             dialled, self._dialled = self._dialled, set()
         if nodes and self._marks_actions:
             _watchers().add(self)
@@ -107,9 +113,9 @@ class DirectTraffic:
             self._sample()
             self._actions[node] += change
 
-    def _is_used(self, connection: TcpConnection) -> bool:
+    def _is_bypass(self, connection: TcpConnection) -> bool:
         client = self._clients.get(connection)
-        if not client or self._excess[connection] <= 0:
+        if not client or self._client_bytes[connection] <= 0:
             return False
         return client != THIS_PROCESS or (self._marks_actions and connection not in self._opened_by_actions)
 
@@ -120,16 +126,16 @@ class DirectTraffic:
         unidentified = []
         for ends, carried in host.connections(self._nodes):
             connection = TcpConnection(*ends)
-            new_bytes = carried - self._carried.get(connection, 0)
+            new_bytes = carried - self._total_bytes.get(connection, 0)
             if not self._actions[self._nodes[connection.address]]:
-                self._excess[connection] += new_bytes
+                self._client_bytes[connection] += new_bytes
                 if new_bytes and connection not in self._clients:
                     unidentified.append(connection)
             elif self._clients.get(connection, THIS_PROCESS) == THIS_PROCESS:
-                self._excess[connection] -= new_bytes
-                if connection not in self._carried:
+                self._client_bytes[connection] -= new_bytes
+                if connection not in self._total_bytes:
                     self._opened_by_actions.add(connection)
-            self._carried[connection] = carried
+            self._total_bytes[connection] = carried
         if unidentified:
             self._identify(unidentified)
 
@@ -140,7 +146,7 @@ class DirectTraffic:
             client = "" if is_relay else _describe_client(owners[connection.inode])
             self._clients[connection] = client
             if client != THIS_PROCESS:  # Another process's traffic is never part of an action.
-                self._excess[connection] = max(self._excess[connection], 1)
+                self._client_bytes[connection] = max(self._client_bytes[connection], 1)
 
 
 @cache

@@ -10,7 +10,7 @@ SOURCES = (".toml", ".py", ".sh")
 """The files that are searched for the names of more files."""
 
 
-def with_mentioned(first: Path) -> list[Path]:
+def with_referenced_files(first: Path) -> list[Path]:
     """Return `first` and, recursively, the files below its folder that it names. Raises OSError on a read error."""
     folder = first.parent
     files = [first]

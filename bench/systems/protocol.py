@@ -182,7 +182,7 @@ class SystemDefinition(abc.ABC):
         """Return the system's config, client and program files, or () for the bundled node. Raises OSError."""
         return ()
 
-    def follows(self, setting: str) -> bool:
+    def uses_setting(self, setting: str) -> bool:
         """Return whether the nodes use this field of `NodeSettings`. The three `Timings` count as one."""
         return True
 
@@ -199,11 +199,11 @@ class SystemDefinition(abc.ABC):
         `timeout_scale` and `disk` override the `settings`. The `profile` and the system's own timeout scale only
         replace defaults. Node settings that the system does not follow are dropped.
         """
-        followed = {name: value for name, value in changed_fields(settings.node).items() if self.follows(name)}
+        followed = {name: value for name, value in changed_fields(settings.node).items() if self.uses_setting(name)}
         settings = msgspec.structs.replace(settings, node=NodeSettings(**followed))
         has_own_timeouts = settings.node.timings != NodeSettings().timings
         # A profile must not change the deadlines of a system that does not follow it.
-        if profile and self.follows("heartbeat_timeout_s") and not has_own_timeouts:
+        if profile and self.uses_setting("heartbeat_timeout_s") and not has_own_timeouts:
             settings = settings.with_profile(profile)
         if settings.timeout_scale == 1:
             settings = settings.with_timeout_scale(self.timeout_scale)
@@ -213,12 +213,12 @@ class SystemDefinition(abc.ABC):
         """Raise UserError if the system config lists a name as unsupported that is not `known`."""
 
     @abc.abstractmethod
-    def obstacle(self, need: str) -> MissingCapability | None:
+    def missing_capability(self, need: str) -> MissingCapability | None:
         """Return why live nodes lack `need` (see `bench.core.capabilities`), or None if they support it."""
 
     def why_unsupported(self, need: str) -> str | None:
-        obstacle = self.obstacle(need)
-        return obstacle.reason if obstacle else None
+        missing = self.missing_capability(need)
+        return missing.reason if missing else None
 
     def why_nothing_to_check(self) -> str | None:
         """Return why no run can be VALID, or None if the system has a workload or reports its leader or members."""
@@ -283,7 +283,7 @@ class System(abc.ABC):
         members. If false, the node has lost its data or has yet to join.
         """
 
-    def launch(self, node: NodePlan) -> NodeLaunch | None:
+    def launch_settings(self, node: NodePlan) -> NodeLaunch | None:
         """Return the version-dependent launch settings of a started node, or None if the system has no versions."""
         return None
 

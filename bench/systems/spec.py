@@ -30,7 +30,7 @@ COMMAND = "command"
 SHIPPED = {file.parent.name: file.parent for file in sorted(Path(__file__).parent.glob("shipped/*/system.toml"))}
 """The folders of the system configs that come with the bench."""
 NAMES = (BUNDLED, *SHIPPED)
-PICKS_WORKLOAD = "workload="
+WORKLOAD_OPTION = "workload="
 NODE_ARGUMENTS = "node-arguments="
 NODE_CONFIG = "node-config="
 """The variants that add node arguments or a config line. Neither is a `PLAIN_OPTION`."""
@@ -141,7 +141,7 @@ class SystemSpec:
             return self
         if self.source in (BUNDLED, COMMAND):
             raise UserError("cannot pick a workload: only a system config can have several; name one with --system")
-        return replace(self, variants=tuple((*words, PICKS_WORKLOAD + workload) for words in self.variants))
+        return replace(self, variants=tuple((*words, WORKLOAD_OPTION + workload) for words in self.variants))
 
     def with_additions(self, arguments: Sequence[str], lines: Sequence[str]) -> SystemSpec:
         """Return a copy whose nodes get extra command-line `arguments` and config file `lines`.

@@ -65,7 +65,7 @@ class ToyBackend(ModelBackend):
             Shape.FORWARDING,
             nodes=len(plan.nodes),
             bug=bug,
-            fields=frozenset(definition.covered),
+            fields=frozenset(definition.defined_names),
             lists_live_members=definition.why_unsupported("drops_peers") is None,
         )
         self._last_read_s = 0.0

@@ -208,7 +208,7 @@ class LiveNode(LiveProgram):
 
     def note_version(self) -> None:
         """Start tracking the node's program files if this is its first start or its version has changed."""
-        launch = self._system.launch(self.plan)
+        launch = self._system.launch_settings(self.plan)
         last = self._footprint
         if launch and (last is None or last.version != launch.version):
             self._footprint = Footprint(launch, self.plan.folder)

@@ -24,7 +24,7 @@ from bench.core.status import NodeStatus
 from bench.core.timeline import Status
 from bench.core.workload import ClientState, Rate
 from bench.systems.bundled.konsul import KonsulDefinition
-from bench.systems.bundled.konsul_http import why_no_function
+from bench.systems.bundled.konsul_http import why_not_applicable
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from faults.kinds.mechanisms import Mechanisms
@@ -40,7 +40,7 @@ NEGLIGIBLE_DELAY_MS = 20
 
 def why_not_simulated(need: str) -> str | None:
     """Return why simulated clusters lack a capability, or None if they have it."""
-    return NOT_SIMULATED.get(need) or why_no_function(need)
+    return NOT_SIMULATED.get(need) or why_not_applicable(need)
 
 
 class SimulatedBackend(Backend):

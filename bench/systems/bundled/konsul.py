@@ -16,7 +16,7 @@ from bench.systems.bundled.konsul_http import (
     build_request,
     parse_response,
     redirect_target,
-    why_no_function,
+    why_not_applicable,
 )
 from bench.systems.bundled.module import NodeProcess
 from bench.systems.protocol import MissingCapability, NodePlan, System, SystemDefinition
@@ -54,8 +54,8 @@ class KonsulDefinition(SystemDefinition):
         "by_design": "nothing-else",
     }
 
-    def obstacle(self, need: str) -> MissingCapability | None:
-        reason = NEVER_DROPS_PEERS if need == "drops_peers" else why_no_function(need)
+    def missing_capability(self, need: str) -> MissingCapability | None:
+        reason = NEVER_DROPS_PEERS if need == "drops_peers" else why_not_applicable(need)
         return MissingCapability(reason) if reason else None
 
 

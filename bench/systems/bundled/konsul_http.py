@@ -58,7 +58,7 @@ READ_QUERIES = {
 """`metadata=true` adds the modify index to the response."""
 
 
-def why_no_function(need: str) -> str | None:
+def why_not_applicable(need: str) -> str | None:
     """Return why the capability `need` does not apply to the bundled key-value node, or None if it does."""
     if need == "eventual_consistency":
         return "the bundled node is linearizable"

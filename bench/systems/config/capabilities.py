@@ -47,18 +47,18 @@ class CapabilitySource(Protocol):
     @property
     def functions(self) -> Collection[str]: ...
     @property
-    def covered(self) -> set[str]: ...
+    def defined_names(self) -> set[str]: ...
     @property
     def is_sharded(self) -> bool: ...
 
 
-def find_obstacle(definition: CapabilitySource, need: str) -> MissingCapability | None:
+def find_missing_capability(definition: CapabilitySource, need: str) -> MissingCapability | None:
     """Return why the system lacks the capability `need`, or None. Loads the client file only if that decides."""
     if need in definition.config.unsupported:
         return MissingCapability(f"the system config lists {need} as unsupported")
     if need in NEEDS_ONE_SHARD and definition.is_sharded:
         return MissingCapability("the system has a leader per shard")
-    if need == "self_bootstrap" and definition.covered & {"init", "roles"}:
+    if need == "self_bootstrap" and definition.defined_names & {"init", "roles"}:
         return MissingCapability("the system config has `init` or roles, whose setup may need a healthy network")
     if need == "drops_peers" and not _may_drop_peers(definition):
         return MissingCapability("if nodes give up a silent peer, report their views, and add forgets_after = SECONDS")
@@ -105,12 +105,12 @@ def _find_omission(definition: CapabilitySource, need: str) -> MissingCapability
         return _not_covered(need, f"add {table}a function {need} in a client file")
     if need in NEEDED_KEYS:
         subject, keys, change = NEEDED_KEYS[need]
-        if not definition.covered.issuperset(keys):
+        if not definition.defined_names.issuperset(keys):
             alternative = ', or unsupported = ["leader"] if there is none' if need == "leader" else ""
             return _not_covered(subject, change, alternative)
     if need in NEEDED_ACTIONS:
         subject, actions = NEEDED_ACTIONS[need]
-        if missing := [action for action in actions if action not in definition.covered]:
+        if missing := [action for action in actions if action not in definition.defined_names]:
             functions = f"the functions {listed(missing)}" if len(missing) > 1 else f"a function {missing[0]}"
             tables = listed([f"[{action}]" for action in missing])
             return _not_covered(subject, f"add {tables}, or {functions}")
@@ -125,6 +125,6 @@ def _not_covered(subject: str, change: str, alternative: str = "") -> MissingCap
 def _may_drop_peers(definition: CapabilitySource) -> bool:
     """Return whether nodes may evict unreachable peers. Leader-based stores usually have a fixed membership."""
     if definition.config.forgets_after:
-        return bool(definition.covered & {"members", "leader"})
-    has_workload = bool(definition.covered.intersection((*FUNCTIONS, "generator")))
-    return "members" in definition.covered and not (has_workload and "leader" in definition.covered)
+        return bool(definition.defined_names & {"members", "leader"})
+    has_workload = bool(definition.defined_names.intersection((*FUNCTIONS, "generator")))
+    return "members" in definition.defined_names and not (has_workload and "leader" in definition.defined_names)

@@ -14,7 +14,7 @@ from msgspec.structs import asdict, replace
 from bench.core.case import Plan, Timings
 from bench.core.workload import Workload
 from bench.systems.config import schema
-from bench.systems.config.capabilities import find_obstacle
+from bench.systems.config.capabilities import find_missing_capability
 from bench.systems.config.functions import ClientFile
 from bench.systems.config.releases import Release, search_path
 from bench.systems.config.schema import (
@@ -26,9 +26,9 @@ from bench.systems.config.schema import (
     SystemConfig,
 )
 from bench.systems.config.templates import fields_in, fill, settings_fields
-from bench.systems.files import with_mentioned
+from bench.systems.files import with_referenced_files
 from bench.systems.protocol import MissingCapability, SystemDefinition
-from bench.systems.spec import COMMAND, NAMES, NODE_ARGUMENTS, NODE_CONFIG, PICKS_WORKLOAD, SHIPPED, SystemSpec
+from bench.systems.spec import COMMAND, NAMES, NODE_ARGUMENTS, NODE_CONFIG, SHIPPED, WORKLOAD_OPTION, SystemSpec
 from bench.systems.wire.http_api import HttpApi, HttpTemplate
 from bench.workloads import FUNCTIONS, VARIANTS, WORKLOADS, default_workload, served_workloads, supported_workloads
 from faults.errors import UserError
@@ -50,7 +50,7 @@ class Definition(SystemDefinition):
 
     def __init__(self, name: str, config: SystemConfig, source: Path, variants: Sequence[str] = ()) -> None:
         super().__init__(name)
-        config = config.with_additions(_values(variants, NODE_ARGUMENTS), _values(variants, NODE_CONFIG))
+        config = config.with_additions(_option_values(variants, NODE_ARGUMENTS), _option_values(variants, NODE_CONFIG))
         self.roles = config.node_roles
         self.without_clients = config.without_clients
         self.helper_ports = config.helper_ports
@@ -73,9 +73,9 @@ class Definition(SystemDefinition):
         self.may_encode_values = bool(config.client) and self.folder not in SHIPPED.values()
         self._loaded = {source: _content(source)}
         """The content that the system config and the client file had when they were loaded."""
-        picked = _values(variants, PICKS_WORKLOAD)
-        self._picked = picked[-1] if picked else None
-        of_release = [word for word in variants if not word.startswith((PICKS_WORKLOAD, NODE_ARGUMENTS, NODE_CONFIG))]
+        picked = _option_values(variants, WORKLOAD_OPTION)
+        self._workload_name = picked[-1] if picked else None
+        of_release = [word for word in variants if not word.startswith((WORKLOAD_OPTION, NODE_ARGUMENTS, NODE_CONFIG))]
         self.release = Release(config, self.folder, of_release)
         self.guarantees = dict(self._read_guarantees())
 
@@ -137,7 +137,7 @@ class Definition(SystemDefinition):
         return self.client.functions if self.client else ()
 
     @cached_property
-    def covered(self) -> set[str]:
+    def defined_names(self) -> set[str]:
         """The names of everything the user has defined: config keys, client functions and status fields."""
         keys = {key for key, value in asdict(self.config).items() if value}
         functions = set(self.functions) - {*NUMBERS, "role"}
@@ -156,33 +156,37 @@ class Definition(SystemDefinition):
     @cached_property
     def chosen_workload(self) -> Workload | None:
         own = self.client.workload if self.client else None
-        if self._picked is None:
+        if self._workload_name is None:
             return own
-        served = served_workloads(partial(find_obstacle, self)).values()
+        served = served_workloads(partial(find_missing_capability, self)).values()
         known = {own.name: own} if own else {}
         known |= {workload.name: workload for workload in served}
-        if self._picked not in known:
+        if self._workload_name not in known:
             kind = self.name.partition("@")[0]
             raise UserError(
-                f"{kind} has no workload {self._picked!r}; its functions allow {', '.join(known) or 'none'}"
+                f"{kind} has no workload {self._workload_name!r}; its functions allow {', '.join(known) or 'none'}"
             )
-        return known[self._picked]
+        return known[self._workload_name]
 
-    def obstacle(self, need: str) -> MissingCapability | None:
+    def missing_capability(self, need: str) -> MissingCapability | None:
         if need == "workload":
-            return None if supported_workloads(self) else (find_obstacle(self, "put") or find_obstacle(self, "get"))
+            return (
+                None
+                if supported_workloads(self)
+                else (find_missing_capability(self, "put") or find_missing_capability(self, "get"))
+            )
         if need == "single_writes":
             workload = default_workload(self)
             if workload.write is None:
                 return MissingCapability(f"the workload {workload.name} has no single writes")
-            return self.obstacle("workload")
-        if self._picked and need in FUNCTIONS:
+            return self.missing_capability("workload")
+        if self._workload_name and need in FUNCTIONS:
             chosen = self.chosen_workload
             if chosen and need not in chosen.needs:
                 return MissingCapability(f"the workload {chosen.name} does not use {need}")
-        return find_obstacle(self, need)
+        return find_missing_capability(self, need)
 
-    def follows(self, setting: str) -> bool:
+    def uses_setting(self, setting: str) -> bool:
         names: Sequence[str] = (setting,)
         if setting in Timings._fields:
             names = (*Timings._fields, "heartbeat")  # The heartbeat has fields in milliseconds too.
@@ -252,9 +256,9 @@ class Definition(SystemDefinition):
         if not oldest:
             return found
         version = self.find_version()
-        if not _numbers(version):
+        if not _version_numbers(version):
             return f"not checked: its version is unknown, and must be {oldest} or newer; {found}"
-        if (*_numbers(version), 0, 0) < _numbers(oldest):
+        if (*_version_numbers(version), 0, 0) < _version_numbers(oldest):
             problem = f"version {version} is too old for this system config; install {oldest} or newer"
             raise self.error_at("oldest_version", problem)
         return f"{found}, version {version}"
@@ -279,7 +283,7 @@ class Definition(SystemDefinition):
         if base := self.config.extends:
             programs.append(SHIPPED[base] / "system.toml")
         for file in filter(Path.is_file, (self._source, self.folder / self.config.client, *programs)):
-            yield from with_mentioned(file)
+            yield from with_referenced_files(file)
 
     def _files_among(self, texts: Iterable[str]) -> list[Path]:
         """Return the files, Python modules and programs on PATH that the texts, or words within them, may name."""
@@ -325,11 +329,11 @@ def load(version: SystemSpec) -> Definition:
     raise UserError(f"there is no system {str(version)!r}; use {', '.join(NAMES)}, a *.toml file, or a folder")
 
 
-def _values(variants: Sequence[str], prefix: str) -> list[str]:
+def _option_values(variants: Sequence[str], prefix: str) -> list[str]:
     return [unquote(variant.removeprefix(prefix)) for variant in variants if variant.startswith(prefix)]
 
 
-def _numbers(version: str) -> tuple[int, ...]:
+def _version_numbers(version: str) -> tuple[int, ...]:
     """Return the numbers of a version such as 3.5.0-rc1, without those of its suffix."""
     return tuple(map(int, re.findall(r"\d+", re.split("[a-zA-Z-]", version)[0])))
 

@@ -23,15 +23,15 @@ from faults.network.http_client import HttpClient
 
 INTERVAL_S = 2.0
 """The interval between checks. Most clusters start before the first one."""
-PROOF_S = 1.0
+CONCLUSIVE_S = 1.0
 """How long a conclusive symptom must persist."""
-SUSPICION_S = 10.0
+INCONCLUSIVE_S = 10.0
 """How long any other symptom must persist, before the timeout scale is applied."""
 PROBE_TIMEOUT_S = 0.5
 BUSY_SHARE = 0.2
 """A cluster that uses this share of a core is still starting, and may yet open its ports."""
 MAX_QUOTED_CHARS = 300
-AGREE = "make both sides use TLS, with certificates that the other trusts"
+TLS_ADVICE = "make both sides use TLS, with certificates that the other trusts"
 CLIENT_USES_TLS = re.compile(rb"(?i)ssl|tls|https")
 
 
@@ -48,8 +48,8 @@ class Diagnosis:
     def __init__(self, definition: Definition, nodes: Mapping[str, ConfiguredNode], wait_factor: float) -> None:
         self._definition = definition
         self._nodes = nodes
-        self._suspicion_s = SUSPICION_S * wait_factor
-        self._examined_s = stalls.awake_s()
+        self._inconclusive_s = INCONCLUSIVE_S * wait_factor
+        self._checked_s = stalls.awake_s()
         self._cpu_s = 0.0
         self._since_s: dict[tuple[str, str], float] = {}
         """The time at which each symptom appeared."""
@@ -60,14 +60,14 @@ class Diagnosis:
 
     def find_mistake(self) -> str:
         """Describe a config mistake whose symptom has persisted, or return "". Rate-limited, so cheap to poll."""
-        elapsed_s = stalls.awake_s() - self._examined_s
+        elapsed_s = stalls.awake_s() - self._checked_s
         if elapsed_s < INTERVAL_S:
             return ""
         previous_cpu_s = self._cpu_s
         self._cpu_s = sum(map(_cpu_s, self._running()))
         symptoms = list(self._symptoms(is_busy=self._cpu_s - previous_cpu_s > BUSY_SHARE * elapsed_s))
         now_s = stalls.awake_s()
-        self._examined_s = now_s
+        self._checked_s = now_s
         self._since_s = {symptom.subject: self._since_s.get(symptom.subject, now_s) for symptom in symptoms}
         lasting = (symptom for symptom in symptoms if now_s - self._since_s[symptom.subject] >= symptom.must_last_s)
         return next((symptom.message for symptom in lasting), "")
@@ -89,44 +89,44 @@ class Diagnosis:
             for address, tls in node.http_endpoints():
                 yield from self._failed_probe(node, address, tls)
         for node in nodes:
-            if node.handshake_errors.lasted_s >= self._suspicion_s:
+            if node.handshake_errors.lasted_s >= self._inconclusive_s:
                 yield Symptom((node.name, "log"), _failed_handshakes(node), 0.0)
         if HANDSHAKE_ERROR.search(self.last_reason):
-            message = f"the TLS handshake with a node fails: {self.last_reason}; {AGREE}"
-            yield Symptom(("", "request"), message, self._suspicion_s)
+            message = f"the TLS handshake with a node fails: {self.last_reason}; {TLS_ADVICE}"
+            yield Symptom(("", "request"), message, self._inconclusive_s)
 
     # Addresses
 
     def _wrong_addresses(self, node: ConfiguredNode, *, is_busy: bool) -> Iterator[Symptom]:
         listeners = node.listeners()
         ports = node.plan.ports
-        silent = {name: address for name, address in ports.items() if not host.is_listening(address)}
-        for name, address in silent.items():
+        closed = {name: address for name, address in ports.items() if not host.is_listening(address)}
+        for name, address in closed.items():
             if other_hosts := [listener for listener in listeners if listener.port == address.port]:
-                yield Symptom((node.name, name), self._listens_elsewhere(node, name, other_hosts), PROOF_S)
+                yield Symptom((node.name, name), self._listens_elsewhere(node, name, other_hosts), CONCLUSIVE_S)
         if is_busy:
             return
         assigned = {address.port for address in ports.values()}
         unassigned = [listener for listener in listeners if listener.port not in assigned]
-        for name in self._missing_ports(node, silent):
-            if elsewhere := unassigned if node.is_given(name) else listeners:
+        for name in self._missing_ports(node, closed):
+            if elsewhere := unassigned if node.is_given_port(name) else listeners:
                 message = self._listens_elsewhere(node, name, elsewhere)
-                yield Symptom((node.name, f"{name} elsewhere"), message, self._suspicion_s)
+                yield Symptom((node.name, f"{name} elsewhere"), message, self._inconclusive_s)
 
-    def _missing_ports(self, node: ConfiguredNode, silent: Mapping[str, Address]) -> Iterator[str]:
-        """Yield the names of required ports among `silent`, the ports on which the node is not listening.
+    def _missing_ports(self, node: ConfiguredNode, closed: Mapping[str, Address]) -> Iterator[str]:
+        """Yield the names of required ports among `closed`, the ports on which the node is not listening.
 
         Not all ports are required, because some systems open certain ports only on the leader.
         """
         config = node.config
         client_port = config.first_port_for("clients")
         has_clients = node.name not in config.without_clients
-        if client_port in silent and has_clients and (config.client or config.http_requests):
+        if client_port in closed and has_clients and (config.client or config.http_requests):
             yield client_port
         if not node.has_started():
-            yield from (name for name, address in silent.items() if str(address) in node.started_sign)
-        peer_ports = [name for name in node.plan.ports if config.ports[name] == "peers" and node.is_given(name)]
-        if set(peer_ports) <= set(silent):
+            yield from (name for name, address in closed.items() if str(address) in node.ready_check)
+        peer_ports = [name for name in node.plan.ports if config.ports[name] == "peers" and node.is_given_port(name)]
+        if set(peer_ports) <= set(closed):
             yield from peer_ports[:1]
 
     def _listens_elsewhere(self, node: ConfiguredNode, port: str, listeners: list[Address]) -> str:
@@ -145,7 +145,7 @@ class Diagnosis:
             status = _get(address, tls)
         except TlsFileError as error:  # An action may yet create the file.
             message = f"{error}; correct the path, or create the file in `prepare`"
-            yield Symptom((node.name, "file"), self._definition.at("tls", message), self._suspicion_s)
+            yield Symptom((node.name, "file"), self._definition.at("tls", message), self._inconclusive_s)
             return
         except OSError as error:
             problem = _why_https_fails(address, tls, error) if tls else _why_http_fails(address, error)
@@ -155,7 +155,7 @@ class Diagnosis:
             if not problem:
                 self._working.add((address, tls))
         if problem:
-            yield Symptom(subject, self._definition.at("tls", f"{where} {problem}"), PROOF_S)
+            yield Symptom(subject, self._definition.at("tls", f"{where} {problem}"), CONCLUSIVE_S)
 
     def _unexpected_tls(self, node: ConfiguredNode) -> str:
         """Return advice if the node's client port speaks TLS but the client file seems not to, or else "".
@@ -214,7 +214,7 @@ def _failed_handshakes(node: ConfiguredNode) -> str:
     if lacks_source_address(line):
         problem = f"{node.name} rejects a certificate that lacks {LOCALHOST}, the source address of all connections"
         return f"{problem}: {quoted}; add IP:{LOCALHOST} to the names in each node's certificate"
-    return f"the TLS handshakes of {node.name} fail: {quoted}; {AGREE}"
+    return f"the TLS handshakes of {node.name} fail: {quoted}; {TLS_ADVICE}"
 
 
 def _cpu_s(node: ConfiguredNode) -> float:

@@ -47,10 +47,10 @@ def running(definition: Definition, node: NodePlan) -> Iterator[Callable[[], lis
             ]
 
         deadline_s = stalls.awake_s() + LISTEN_DEADLINE_S
-        while silent := [name for name, address in node.helper_ports.items() if not host.is_listening(address)]:
+        while closed := [name for name, address in node.helper_ports.items() if not host.is_listening(address)]:
             if exited := exits():
                 raise UserError(exited[0])
             if stalls.awake_s() > deadline_s:
-                raise UserError(f"{where}: nothing listens at {{{silent[0]}}}; see {log}")
+                raise UserError(f"{where}: nothing listens at {{{closed[0]}}}; see {log}")
             time.sleep(POLL_S)
         yield exits

@@ -73,14 +73,14 @@ def parse_response(config: SystemConfig, request: Request, status: int, content:
     if status not in (template.ok_statuses or SUCCESSFUL):
         outcome = Outcome.FAILED if status in (template.failed_statuses or REDIRECTIONS) else Outcome.UNKNOWN
         redirect_to = "another node" if status in REDIRECTIONS else ""
-        return Response(outcome, f"status {status}", message=_quoted(content), redirect_to=redirect_to)
+        return Response(outcome, f"status {status}", message=_excerpt(content), redirect_to=redirect_to)
     try:
         return _parse_success(template, content)
     except (msgspec.MsgspecError, ValueError, RecursionError) as error:
         return Response(Outcome.UNKNOWN, f"status {status}, malformed body: {error}", is_client_error=True)
 
 
-def _quoted(body: bytes) -> str:
+def _excerpt(body: bytes) -> str:
     """Return a body as one line, without its middle if it is long."""
     return without_middle(" ".join(body.decode(errors="replace").split()), QUOTED_BODY_BYTES)
 
@@ -165,10 +165,10 @@ class ConfiguredConnection(HttpConnection):
             return f"{request.function}(db, {arguments})", result
         http = build_request(self._config, request)
         _, body = http.encode()
-        sent = f"{http.method} {http.path[:QUOTED_BODY_BYTES]} {_quoted(body)}".rstrip()
+        sent = f"{http.method} {http.path[:QUOTED_BODY_BYTES]} {_excerpt(body)}".rstrip()
         if self._last_response is None:
             return sent, f"none ({response.reason})"
-        return sent, f"{self._last_response.status_code} {_quoted(self._last_response.content)}".rstrip()
+        return sent, f"{self._last_response.status_code} {_excerpt(self._last_response.content)}".rstrip()
 
     def call(self, request: Request) -> Response:
         self._last_response = None

@@ -83,7 +83,7 @@ def template_fields(
     return fields
 
 
-def follow_version(file: Path, old: str, new: str) -> None:
+def update_config_file(file: Path, old: str, new: str) -> None:
     """Update a node's config file after a version change, keeping the program's own edits if possible.
 
     `old` and `new` are the file's template as filled in for each version.
@@ -132,11 +132,11 @@ class ConfiguredNode(ProgramProcess):
         self._session = ThreadLocalSession()
         self._queries = Queries(QUERY_TIMEOUT_S)
         self._idle: queue.SimpleQueue[FunctionConnection] = queue.SimpleQueue()
-        self.started_sign = fill(_started_sign(config), fields)
+        self.ready_check = fill(_ready_check(config), fields)
         self._has_started = False
         self.is_forming = True
         """Whether the cluster's first start is in progress. Only then is the log searched for setup mistakes."""
-        self.why_unfinished = ""
+        self.started_action_error = ""
         """Why the `started` action has not succeeded yet, or ""."""
         self.last_query = ""
         """The result or error of the last status query, for error messages."""
@@ -280,7 +280,7 @@ class ConfiguredNode(ProgramProcess):
         if self.name not in config.without_clients:
             paths += [action.path for action in config.actions.values() if action.path]
             paths += ["/" for _ in config.http_requests]
-        urls = [*map(self._url, paths), self.started_sign]
+        urls = [*map(self._url, paths), self.ready_check]
         for origin in dict.fromkeys(match[0] for match in map(URL.match, urls) if match):
             with contextlib.suppress(UserError, OSError):  # The URL may be that of an action's target.
                 address = address_of(fill(origin, self._fields))
@@ -292,60 +292,60 @@ class ConfiguredNode(ProgramProcess):
     def _scan_line(self, line: str) -> None:
         if self.is_forming:
             self.handshake_errors.scan(line[:MAX_LINE_CHARS])  # Scanning a very long line would block the node.
-        if self.started_sign in line and not self._is_polled:
+        if self.ready_check in line and not self._is_polled:
             self._has_started = True
 
     @property
     def _is_polled(self) -> bool:
         """Whether the start is detected over the network instead of in the log."""
-        return bool(URL.match(self.started_sign) or ADDRESS.fullmatch(self.started_sign))
+        return bool(URL.match(self.ready_check) or ADDRESS.fullmatch(self.ready_check))
 
     def has_started(self) -> bool:
         if not self._has_started and self._is_polled:
             with contextlib.suppress(OSError, CallError):
-                if URL.match(self.started_sign):
-                    self.perform(NodeAction(path=self.started_sign))
+                if URL.match(self.ready_check):
+                    self.perform(NodeAction(path=self.ready_check))
                 else:
-                    socket.create_connection(Address.parse(self.started_sign), timeout=QUERY_TIMEOUT_S).close()
+                    socket.create_connection(Address.parse(self.ready_check), timeout=QUERY_TIMEOUT_S).close()
                 self._has_started = True
         return self._has_started
 
     def is_ready(self) -> bool:
-        return self.has_started() and not self.why_unfinished
+        return self.has_started() and not self.started_action_error
 
     def begin_started_action(self, timeout_s: float) -> None:
         """Retry the config's action `started`, if any, in a thread. The node is not ready until the action succeeds."""
 
         def repeat() -> None:
-            while self.why_unfinished and self.process.alive:
+            while self.started_action_error and self.process.alive:
                 try:
                     if self.has_started():
                         self.perform(self._definition.actions["started"], timeout_s)
-                        self.why_unfinished = ""
+                        self.started_action_error = ""
                 except (CallError, UserError) as error:
-                    self.why_unfinished = f"{error}, in the action `started`"
+                    self.started_action_error = f"{error}, in the action `started`"
                 time.sleep(RETRY_S)
 
         if "started" in self._definition.actions:
-            self.why_unfinished = "the action `started` has not returned"
+            self.started_action_error = "the action `started` has not returned"
             threading.Thread(target=repeat, name=f"started-{self.name}", daemon=True).start()
 
     def why_not_ready(self) -> str:
-        if self.why_unfinished and self.has_started():
-            return self._definition.at_action("started", self.why_unfinished)
+        if self.started_action_error and self.has_started():
+            return self._definition.at_action("started", self.started_action_error)
         if self._has_started:
             return self.last_query
         if not self._is_polled:
-            return f"it has not written {self.started_sign!r}"
+            return f"it has not written {self.ready_check!r}"
         listens = ", ".join(map(str, self.listeners())) or "no address"
-        return f"nothing responds at {self.started_sign}; it listens at {listens}"
+        return f"nothing responds at {self.ready_check}; it listens at {listens}"
 
     def listeners(self) -> list[Address]:
         """Return the addresses at which the node's processes listen for TCP."""
         sockets = host.open_sockets(self.process.pids(), ["TCP"])
         return sorted(Address(local.host or "0.0.0.0", local.port) for _, local, remote in sockets if remote is None)
 
-    def is_given(self, port: str) -> bool:
+    def is_given_port(self, port: str) -> bool:
         """Return whether the node's command, environment or files use the field of the port named `port`."""
         config = self.config
         templates = (config.command, config.prepare, config.env, config.files, config.each)
@@ -361,7 +361,7 @@ class ConfiguredNode(ProgramProcess):
         super().drain_log()
 
 
-def _started_sign(config: SystemConfig) -> str:
+def _ready_check(config: SystemConfig) -> str:
     """Return the address, URL or log text that shows that a node has started: by default, a port that it uses."""
     if config.ready and isinstance(config.ready, str):
         return config.ready

@@ -42,7 +42,7 @@ def why_action_fails(definition: Definition, nodes: Nodes, name: str, node: str,
 
 
 def why_started_action_is_pending(definition: Definition, node: ConfiguredNode) -> str:
-    problem = node.why_unfinished
+    problem = node.started_action_error
     return definition.at_action("started", f"{problem} (on {node.name})") if problem else ""
 
 

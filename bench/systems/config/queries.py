@@ -20,12 +20,12 @@ class Queries:
 
     def __init__(self, timeout_s: float) -> None:
         self._timeout_s = timeout_s
-        self._overdue: dict[Hashable, CallError] = {}
+        self._timeout_errors: dict[Hashable, CallError] = {}
         self._background: dict[Hashable, Future[Any]] = {}
 
     def run(self, key: Hashable, query: Callable[[], Any]) -> Any:
         """Return the query's result, or raise CallError. Fails fast if the last query with this key timed out."""
-        error = self._overdue.get(key)
+        error = self._timeout_errors.get(key)
         if error is None:
             return self._timed(key, query)
         if key not in self._background or self._background[key].done():
@@ -45,8 +45,8 @@ class Queries:
         except CallError as error:
             has_timed_out = time.monotonic() >= deadline_s
             if has_timed_out:
-                self._overdue[key] = CallError(str(error), error.response.outcome)
+                self._timeout_errors[key] = CallError(str(error), error.response.outcome)
             raise
         finally:
             if not has_timed_out:
-                self._overdue.pop(key, None)
+                self._timeout_errors.pop(key, None)

@@ -23,7 +23,7 @@ from bench.systems.config.definition import Definition
 from bench.systems.config.diagnosis import Diagnosis
 from bench.systems.config.functions import CallError, FunctionConnection
 from bench.systems.config.http import ConfiguredConnection, curl_command
-from bench.systems.config.node import ConfiguredNode, PrepareError, follow_version, node_fields, template_fields
+from bench.systems.config.node import ConfiguredNode, PrepareError, node_fields, template_fields, update_config_file
 from bench.systems.config.releases import Release, build_argv
 from bench.systems.config.status import StatusReader
 from bench.systems.config.templates import Fields, fill, settings_fields
@@ -100,7 +100,7 @@ class ConfiguredSystem(System):
         previous_fields = {**fields, **previous_release.fields}
         try:
             for name, text in config.files.items():
-                follow_version(node.folder / name, old=fill(text, previous_fields), new=fill(text, fields))
+                update_config_file(node.folder / name, old=fill(text, previous_fields), new=fill(text, fields))
             running = ConfiguredNode(self.definition, config, node, fields, stream, self.traffic, timeout_s)
         except PrepareError as error:
             raise self.definition.error_at("prepare", str(error)) from None
@@ -144,7 +144,7 @@ class ConfiguredSystem(System):
     def running_helpers(self, node: NodePlan) -> contextlib.AbstractContextManager[Callable[[], Iterable[str]]]:
         return helpers.running(self.definition, node)
 
-    def launch(self, node: NodePlan) -> NodeLaunch:
+    def launch_settings(self, node: NodePlan) -> NodeLaunch:
         version = self._version_of(node)
         fields = self._fields(node)
         config = self._config.for_node(node.name)
@@ -246,7 +246,7 @@ class ConfiguredSystem(System):
             if workloads[0].name == OWN:  # Only connect to each node: any request of the user's could change the state.
                 yield from (partial(probes.why_no_connection, node, connections[node]) for node in members)
             yield partial(probes.why_no_service, definition, connections.values(), workloads[0])
-        if "leader" in stages and "leader" in definition.covered:
+        if "leader" in stages and "leader" in definition.defined_names:
             has_written = bool(workloads) and workloads[0].write is not None
             yield lambda: probes.why_no_leader(definition, self._poll(self._plan.members), self._nodes, has_written)
         if "members" in stages and not definition.why_unsupported("members"):

@@ -36,7 +36,7 @@ def with_hooks(env: Mapping[str, str], folder: Path) -> dict[str, str]:
     return {**env, VARIABLE: str(folder), "PYTHONPATH": python_path, "NODE_OPTIONS": node_options}
 
 
-def ask_hook(pid: int, request: Callable[[Path], None]) -> list[Thread]:
+def request_dump(pid: int, request: Callable[[Path], None]) -> list[Thread]:
     """Return the stacks from the dump hook inside process `pid`.
 
     `request` gets the hook's output folder, and must trigger the dump. Raises NoStacksError without a response.
@@ -60,4 +60,4 @@ def ask_hook(pid: int, request: Callable[[Path], None]) -> list[Thread]:
 
 def nodejs_threads(pid: int) -> list[Thread]:
     """Return the main thread, and the creation site of each pending promise. Raises NoStacksError without the hook."""
-    return ask_hook(pid, lambda folder: (folder / f"{pid}.request").touch())
+    return request_dump(pid, lambda folder: (folder / f"{pid}.request").touch())

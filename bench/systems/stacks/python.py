@@ -8,7 +8,7 @@ import shutil
 import signal
 import sysconfig
 
-from bench.systems.stacks.hook_files import ask_hook
+from bench.systems.stacks.hook_files import request_dump
 from bench.systems.stacks.threads import Frame, NoStacksError, Thread, output_of
 from faults.processes import proc, tracing
 
@@ -34,8 +34,8 @@ def threads_and_tasks(pid: int) -> list[Thread]:
     number = signal.SIGRTMIN + SIGNAL_OFFSET
     if has_event_loop(threads) and proc.handles(pid, number):
         with contextlib.suppress(NoStacksError):  # The main thread is blocked, which its own stack shows.
-            threads += ask_hook(pid, lambda _: os.kill(pid, number))
-    return [Thread(name, [_classified(frame) for frame in frames]) for name, frames in threads]
+            threads += request_dump(pid, lambda _: os.kill(pid, number))
+    return [Thread(name, [_with_origin(frame) for frame in frames]) for name, frames in threads]
 
 
 def has_event_loop(threads: list[Thread]) -> bool:
@@ -58,5 +58,5 @@ def _parse(output: str) -> list[Thread]:
     return threads
 
 
-def _classified(frame: Frame) -> Frame:
+def _with_origin(frame: Frame) -> Frame:
     return frame._replace(is_own=not STANDARD.match(frame.file))

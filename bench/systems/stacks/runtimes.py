@@ -62,7 +62,7 @@ def runtime_of(pid: int) -> Runtime:
     return NATIVE
 
 
-def own_processes(pids: Iterable[int]) -> list[int]:
+def program_pids(pids: Iterable[int]) -> list[int]:
     """Return up to `MAX_PROCESSES` of `pids`, leaving out wrappers such as shells and the bench's launcher."""
     own = []
     for pid in pids:
@@ -74,9 +74,9 @@ def own_processes(pids: Iterable[int]) -> list[int]:
 
 
 def attach_commands(pids: Iterable[int]) -> list[str]:
-    """Return a debugger command for each of the `own_processes` among `pids`, and permit tracing them."""
+    """Return a debugger command for each of the `program_pids` among `pids`, and permit tracing them."""
     commands = []
-    for pid in own_processes(pids):
+    for pid in program_pids(pids):
         with contextlib.suppress(NoStacksError, OSError, psutil.Error):  # It has just exited.
             tracing.allow(pid)
             commands.append(runtime_of(pid).debugger(pid))
@@ -89,7 +89,7 @@ def threads_of(pids: Iterable[int], *, may_stop: bool = True) -> list[Thread]:
         raise NoStacksError(reason)
     threads = []
     problems = []
-    for pid in own_processes(pids):
+    for pid in program_pids(pids):
         try:
             runtime = runtime_of(pid)
             if may_stop or runtime is not NATIVE:

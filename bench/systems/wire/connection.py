@@ -18,13 +18,13 @@ class DecodedConnection:
         self._report = report
         self._http_api = http_api
         self._lock = threading.Lock()
-        self._has_begun = False
-        self._use(_Opaque(report))
+        self._has_seen_bytes = False
+        self._use(_UnknownProtocol(report))
 
     def on_request(self, chunk: bytes) -> None:
         with self._lock:
-            if not self._has_begun:
-                self._has_begun = True
+            if not self._has_seen_bytes:
+                self._has_seen_bytes = True
                 if zookeeper.FOUR_LETTER_READ.match(chunk):
                     return
                 self._use(self._decoder_for(chunk))
@@ -32,7 +32,7 @@ class DecodedConnection:
 
     def on_response(self, chunk: bytes) -> None:
         with self._lock:
-            self._has_begun = True  # In all known protocols, the client speaks first.
+            self._has_seen_bytes = True  # In all known protocols, the client speaks first.
             self._feed(self._responses, chunk)
 
     def _decoder_for(self, first: bytes) -> Decoder:
@@ -44,7 +44,7 @@ class DecodedConnection:
             return resp.RespDecoder(self._report)
         if zookeeper.BEGINNING.match(first):
             return zookeeper.ZooKeeperDecoder(self._report)
-        return _Opaque(self._report)
+        return _UnknownProtocol(self._report)
 
     def _use(self, decoder: Decoder) -> None:
         self._requests = Incoming(decoder.parse_requests)
@@ -54,11 +54,11 @@ class DecodedConnection:
         try:
             stream.feed(chunk)
         except Exception:  # noqa: BLE001  Arbitrary bytes can make a parser raise anything.
-            self._use(_Opaque(self._report))
+            self._use(_UnknownProtocol(self._report))
             self._report(Write())
 
 
-class _Opaque:
+class _UnknownProtocol:
     """The decoder of an unknown protocol. All bytes between two responses are one write, which never completes."""
 
     def __init__(self, report: Report) -> None:

@@ -30,8 +30,8 @@ MESSAGE_HEADER = struct.Struct("!?I")
 class Http2Frame(NamedTuple):
     type: int
     flags: int
-    call: int
-    """The stream ID. Each stream carries one call."""
+    stream_id: int
+    """Each stream carries one gRPC call."""
     payload: bytes
 
 
@@ -53,36 +53,38 @@ class GrpcDecoder:
             if frame.type in (HEADERS, CONTINUATION):
                 header_block += frame.payload
                 if frame.flags & END_HEADERS:
-                    self._on_call(frame.call, dict(self._headers.decode(header_block, raw=True))[b":path"].decode())
+                    self._on_call(
+                        frame.stream_id, dict(self._headers.decode(header_block, raw=True))[b":path"].decode()
+                    )
                     header_block = b""
-            elif frame.type == DATA and frame.call in self._incomplete:
+            elif frame.type == DATA and frame.stream_id in self._incomplete:
                 self._on_data(frame)
 
     def parse_responses(self, stream: Incoming) -> Parser[NoReturn]:
         while True:
             frame = yield from _take_frame(stream)
-            if frame.type == DATA and frame.call in self._pending:
-                write, complete = self._pending.pop(frame.call)
+            if frame.type == DATA and frame.stream_id in self._pending:
+                write, complete = self._pending.pop(frame.stream_id)
                 message = _whole_message(frame.payload)
                 has_failed = write.is_conditional and message and etcd.has_failed_in_protobuf(message)
                 complete(Outcome.FAILED if has_failed else Outcome.OK)
 
-    def _on_call(self, call: int, path: str) -> None:
+    def _on_call(self, stream_id: int, path: str) -> None:
         if write := etcd.WRITES.fullmatch(path):
-            self._incomplete[call] = write[1], bytearray()
+            self._incomplete[stream_id] = write[1], bytearray()
         elif etcd.MEMBER_REMOVE.fullmatch(path):
-            self._pending[call] = etcd.REMOVAL, self._report(etcd.REMOVAL)
+            self._pending[stream_id] = etcd.REMOVAL, self._report(etcd.REMOVAL)
         elif not etcd.READS.fullmatch(path):
             self._report(Write(path))  # It may be a stream of requests, so no response completes it.
 
     def _on_data(self, frame: Http2Frame) -> None:
-        method, received = self._incomplete[frame.call]
+        method, received = self._incomplete[frame.stream_id]
         received += frame.payload
         message = _whole_message(bytes(received))
         if message is not None:
-            del self._incomplete[frame.call]
+            del self._incomplete[frame.stream_id]
             write = etcd.write_in_protobuf(method, message)
-            self._pending[frame.call] = write, self._report(write)
+            self._pending[frame.stream_id] = write, self._report(write)
 
 
 def _whole_message(received: bytes) -> bytes | None:
@@ -99,10 +101,10 @@ def _whole_message(received: bytes) -> bytes | None:
 def _take_frame(stream: Incoming) -> Parser[Http2Frame]:
     """Take a frame, and return it without padding and priority."""
     header = yield from stream.take(FRAME_HEADER.size)
-    length, kind, flags, call = FRAME_HEADER.unpack(header)
+    length, kind, flags, stream_id = FRAME_HEADER.unpack(header)
     payload = yield from stream.take(int.from_bytes(length))
     if kind in (DATA, HEADERS) and flags & PADDED:
         payload = payload[1 : len(payload) - payload[0]]
     if kind == HEADERS and flags & PRIORITY:
         payload = payload[PRIORITY_BYTES:]
-    return Http2Frame(kind, flags, call, payload)
+    return Http2Frame(kind, flags, stream_id, payload)

@@ -44,24 +44,24 @@ class ZooKeeperDecoder:
         yield from _take_packet(stream)  # The request for a session has no header.
         while True:
             packet = yield from _take_packet(stream)
-            number, operation = REQUEST_HEADER.unpack_from(packet)
+            xid, operation = REQUEST_HEADER.unpack_from(packet)
             arguments = io.BytesIO(packet[REQUEST_HEADER.size :])
             if operation in WRITES:
                 write = _single_write(WRITES[operation], arguments)
                 complete = self._report(write)
                 can_vanish = write.effect is RequestEffect.SET_OR_DELETE
-                self._pending[number] = partial(_complete_refusal, complete) if can_vanish else complete
+                self._pending[xid] = partial(_complete_refusal, complete) if can_vanish else complete
             elif operation == MULTI:
-                self._pending[number] = self._report(_transaction(arguments))
+                self._pending[xid] = self._report(_transaction(arguments))
             elif operation not in READS:
-                self._pending[number] = self._report(Write(f"operation {operation}"))
+                self._pending[xid] = self._report(Write(f"operation {operation}"))
 
     def parse_responses(self, stream: Incoming) -> Parser[NoReturn]:
         yield from _take_packet(stream)
         while True:
             packet = yield from _take_packet(stream)
-            number, _, error = REPLY_HEADER.unpack_from(packet)
-            complete = self._pending.pop(number, None)
+            xid, _, error = REPLY_HEADER.unpack_from(packet)
+            complete = self._pending.pop(xid, None)
             if complete and (not error or error in REFUSALS):
                 complete(Outcome.FAILED if error else Outcome.OK)
 

@@ -48,7 +48,7 @@ def why_no_start(folder: Path, config: str, error: type[UserError] = DidNotStart
 
 @pytest.fixture
 def quick_diagnosis(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in ("INTERVAL_S", "PROOF_S", "SUSPICION_S"):
+    for name in ("INTERVAL_S", "CONCLUSIVE_S", "INCONCLUSIVE_S"):
         monkeypatch.setattr(f"bench.systems.config.diagnosis.{name}", 0.3)
 
 

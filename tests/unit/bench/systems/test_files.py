@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.systems.files import with_mentioned
+from bench.systems.files import with_referenced_files
 
 
 @pytest.mark.parametrize("line", ["from lib.steps import check", "from lib import steps", "import lib"])
@@ -13,5 +13,5 @@ def test_a_script_includes_the_modules_of_a_package_that_it_imports(line: str, t
     for name in ("lib/__init__.py", "lib/steps.py", "unrelated.py"):
         (tmp_path / name).touch()
     (tmp_path / "mine.py").write_text(line)
-    found = {str(file.relative_to(tmp_path)) for file in with_mentioned(tmp_path / "mine.py")}
+    found = {str(file.relative_to(tmp_path)) for file in with_referenced_files(tmp_path / "mine.py")}
     assert found == {"mine.py", "lib/__init__.py", "lib/steps.py"}

@@ -18,7 +18,7 @@ from bench.runs.case_file import load
 from bench.runs.manifest import RunKind
 from bench.runs.specs import Requirements, spec_of
 from bench.systems.config.http import ConfiguredConnection, build_request, parse_response
-from bench.systems.config.node import follow_version
+from bench.systems.config.node import update_config_file
 from bench.systems.config.releases import Release
 from bench.systems.config.schema import ACTIONS, SystemConfig, read
 from bench.systems.config.templates import fill, fill_command, fill_table
@@ -360,7 +360,7 @@ def test_a_read_that_may_have_lost_its_body_has_no_value(tmp_path: Path, rest: b
 )
 def test_a_file_follows_the_version_and_keeps_edits_if_it_can(edited: str, expected: str, tmp_path: Path) -> None:
     (file := tmp_path / "conf").write_text(edited)
-    follow_version(file, "format 1\nrole none", "format 2\nrole none")
+    update_config_file(file, "format 1\nrole none", "format 2\nrole none")
     assert file.read_text() == expected
 
 
