@@ -21,7 +21,7 @@ def contents_of(first: Path) -> Contents:
 
 @dataclass(frozen=True)
 class Bundle:
-    """A system spec. For a user's system config, it includes the file and the local files that it refers to."""
+    """A system to send to another machine: its spec, and for a user's own system also its config and client files."""
 
     system: SystemSpec
     files: Contents
@@ -33,7 +33,7 @@ class Bundle:
         return cls(system, contents_of(file) if file and system.is_path else {})
 
     def unpack(self, folder: Path) -> SystemSpec:
-        """Write the files to `folder`, and return that copy's spec. If the originals are here, return theirs."""
+        """Write the files to `folder` and return the copy's spec, unless this machine has identical originals."""
         if not self.files or (Path(self.system.source).exists() and Bundle.of(self.system) == self):
             return self.system
         for name, (content, is_executable) in self.files.items():

@@ -65,7 +65,7 @@ class DirectTraffic:
         """The watched addresses to which the test's own thread has connected."""
 
     def watch(self, nodes: Mapping[Address, str], is_relay: Callable[[int], bool]) -> dict[Address, str]:
-        """Watch only the addresses in `nodes` from now on. Return the clients seen since the last call, by address.
+        """Watch the addresses in `nodes`. Return, by address, the clients that bypassed a proxy since the last call.
 
         `is_relay` takes a socket's inode, and returns whether that socket is part of a link rather than a client.
         """
@@ -89,7 +89,7 @@ class DirectTraffic:
         return dict.fromkeys(dialled, THIS_PROCESS) | sampled
 
     def note_connect(self, host_name: str, port: int) -> None:
-        """Note that this process is connecting to a watched address, if the caller is the test's own code."""
+        """Record a `socket.connect` as a bypass of the proxy, if the user's test code dials a watched node directly."""
         address = Address(LOCALHOST, port)
         if address in self._nodes and host_name in LOCAL_NAMES and _is_in_test_code() and host.is_listening(address):
             self._dialled.add(address)
@@ -101,7 +101,7 @@ class DirectTraffic:
 
     @contextlib.contextmanager
     def action(self, node: str) -> Iterator[None]:
-        """Attribute the traffic to this node during the block to the bench."""
+        """Count direct traffic to `node` during the block as the bench's own, not as a client that bypasses a fault."""
         self._count_action(node, 1)
         try:
             yield
@@ -151,7 +151,7 @@ class DirectTraffic:
 
 @cache
 def _watchers() -> WeakSet[DirectTraffic]:
-    """Return the watchers to notify of each `connect`. The first call installs the audit hook."""
+    """Return the `DirectTraffic` objects to notify of each `socket.connect`. The first call installs an audit hook."""
     watchers = WeakSet[DirectTraffic]()
 
     def audit(event: str, arguments: tuple[Any, ...]) -> None:

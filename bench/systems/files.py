@@ -35,7 +35,7 @@ def digest_of(files: Iterable[Path], texts: Iterable[str] = ()) -> str:
 
 
 def _possible_file_names(source: Path) -> set[str]:
-    """Return each word of a file that could be a relative path, also as a module or package that it imports."""
+    """Return the relative paths that words in `source` may refer to, such as "util.py" for ``import util``."""
     names: set[str] = set()
     for word in set(re.findall(r"[\w.-]+(?:/[\w.-]+)*", source.read_text(errors="replace"))):
         if ".." not in word:

@@ -92,7 +92,7 @@ class NodePlan:
 
 
 class NodeLaunch(NamedTuple):
-    """The launch settings of a node that can depend on its version."""
+    """A node's programs, arguments and files, by which the bench checks that an upgrade has changed the node."""
 
     version: str
     release: Path
@@ -183,7 +183,7 @@ class SystemDefinition(abc.ABC):
         return ()
 
     def uses_setting(self, setting: str) -> bool:
-        """Return whether the nodes use this field of `NodeSettings`. The three `Timings` count as one."""
+        """Return whether a field of `NodeSettings` reaches the nodes. If one Raft timeout does, all three count."""
         return True
 
     def effective_settings(
@@ -210,7 +210,7 @@ class SystemDefinition(abc.ABC):
         return settings.with_timeout_scale(timeout_scale).with_disk(disk)
 
     def check_unsupported(self, known: Collection[str]) -> None:  # noqa: B027
-        """Raise UserError if the system config lists a name as unsupported that is not `known`."""
+        """Raise UserError if the config's `unsupported` list has a name that is not a `known` capability or round."""
 
     @abc.abstractmethod
     def missing_capability(self, need: str) -> MissingCapability | None:
@@ -250,7 +250,7 @@ class SystemDefinition(abc.ABC):
         return "client", ("peer",)
 
     def client_ports(self, node: str) -> Sequence[str]:
-        """Return the names of all ports of the node that have a client link."""
+        """Return the names of the node's ports for clients. Each gets a proxy that injects faults."""
         first, _ = self.ports_of(node)
         return [first]
 
@@ -288,7 +288,7 @@ class System(abc.ABC):
         return None
 
     def running_helpers(self, node: NodePlan) -> AbstractContextManager[Callable[[], Iterable[str]]]:
-        """Run the helper programs during the block. Yields a function that describes each helper that has exited."""
+        """Run the config's `helpers`, which no fault hits, during the block. Yields a function listing their exits."""
         return nullcontext(lambda: ())
 
     def is_ready(self, node: NodePlan) -> bool:
@@ -300,7 +300,7 @@ class System(abc.ABC):
         return ""
 
     def why_status_unreadable(self, node: str) -> str:
-        """Return the client-side error of the node's last status query, or ""."""
+        """Return the error if the node's last status query failed in the client file, not at the node, or else ""."""
         return ""
 
     def why_exited_early(self, node: NodePlan) -> str:
@@ -322,7 +322,7 @@ class System(abc.ABC):
         return iter(())
 
     def initialise(self) -> Iterator[str]:
-        """Like `form_cluster`, but run only the setup and no probes, because a test's faults may be active."""
+        """Like `form_cluster`, but skip the test write and the wait for a leader, because faults may be active."""
         return self.form_cluster()
 
     def stop(self, node: NodePlan) -> bool:
@@ -333,10 +333,10 @@ class System(abc.ABC):
 
     @abc.abstractmethod
     def connect(self, node: NodePlan, peers: Mapping[str, NodePlan], timeout_s: float) -> Connection:
-        """Connect to the node's client link. `peers` contains all nodes, for join requests."""
+        """Connect as a client, through the proxy that injects faults. `peers` has all nodes, for join requests."""
 
     def close_idle_connections(self, node: str) -> None:  # noqa: B027
-        """Close the adapter's idle connections to the node's own ports. Their heartbeats would look like a client."""
+        """Close idle status connections to `node`. Their heartbeats would look like a client that bypasses a fault."""
 
     @abc.abstractmethod
     def examples(self, node: NodePlan) -> Sequence[str]:

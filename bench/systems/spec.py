@@ -78,7 +78,7 @@ class SystemSpec:
 
     @property
     def options(self) -> dict[str, str]:
-        """The ``name=value`` words of all versions, by name. The last value of a name wins."""
+        """The options in the name, such as {"sync": "always"} for ``nats@sync=always``. The last value wins."""
         matches = (re.fullmatch(r"(\w+)=(.*)", word) for words in self.variants for word in words)
         return {match[1]: match[2] for match in matches if match}
 
@@ -89,7 +89,7 @@ class SystemSpec:
         return self.source in NAMES and all(re.fullmatch(plain, str(version)) for version in self.versions)
 
     def is_trusted(self, chosen: SystemSpec | None) -> bool:
-        """Return whether this version is shipped, or belongs to the system that the user has `chosen`."""
+        """Return whether a spec from a stored case is safe to run: it is shipped, or the user has `chosen` it."""
         return self.is_shipped or (chosen is not None and self in chosen.versions)
 
     @property
@@ -114,7 +114,7 @@ class SystemSpec:
         return path if path is None or path.suffix == ".toml" else path / "system.toml"
 
     def title(self, version: str = "") -> str:
-        """Return the system without any path, such as "etcd 3.4.23 (reads=serializable)" or "mydb".
+        """Return a display name without paths, such as "etcd 3.4.23 (reads=serializable)" or "mydb".
 
         `version` replaces the release in the name of the first version.
         """
@@ -172,7 +172,7 @@ class SystemSpec:
         return adapter
 
     def digest(self) -> str:
-        """Return a digest of the options, system config, client and programs, wherever the system config's folder is.
+        """Hash the system's options, config, client and programs. Moving the config's folder keeps the hash.
 
         Fetch the programs first. Raises UserError and OSError.
         """

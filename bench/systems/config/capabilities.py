@@ -1,4 +1,4 @@
-"""The keys and functions that each capability requires."""
+"""The rules for which capabilities (such as membership changes) a system config has, and how to add missing ones."""
 
 from collections.abc import Collection, Iterator, Mapping
 from typing import Protocol
@@ -53,7 +53,7 @@ class CapabilitySource(Protocol):
 
 
 def find_missing_capability(definition: CapabilitySource, need: str) -> MissingCapability | None:
-    """Return why the system lacks the capability `need`, or None. Loads the client file only if that decides."""
+    """Return why the system lacks the capability `need`, or None if it has it. Loads the client file only if needed."""
     if need in definition.config.unsupported:
         return MissingCapability(f"the system config lists {need} as unsupported")
     if need in NEEDS_ONE_SHARD and definition.is_sharded:

@@ -145,7 +145,7 @@ class Definition(SystemDefinition):
 
     @cached_property
     def is_sharded(self) -> bool:
-        """Whether the query for the leader takes a key."""
+        """Whether each shard has its own leader, which the system config shows by passing a key to `leader`."""
         action = self.actions.get("leader")
         if action is None:
             return False
@@ -233,7 +233,7 @@ class Definition(SystemDefinition):
         return self.config.for_node(node).commands if self.roles else self.release.commands
 
     def fetch(self, progress: ReportStep) -> None:
-        """Install any named version. Raises UserError if a program, library or the interceptor is missing."""
+        """Install a version such as etcd@3.5.2. Raises UserError if a program, library or seccomp is missing."""
         reason = why_unavailable()
         if reason is not None:
             raise UserError(f"a third-party system runs only if its system calls can be intercepted: {reason}")
@@ -286,7 +286,7 @@ class Definition(SystemDefinition):
             yield from with_referenced_files(file)
 
     def _files_among(self, texts: Iterable[str]) -> list[Path]:
-        """Return the files, Python modules and programs on PATH that the texts, or words within them, may name."""
+        """Return the readable files that words in `texts` name: as a path, a Python module or a program on PATH."""
         paths = []
         for text in texts:
             filled = re.sub(r"\{(\w+)\}", lambda field: self.release.fields.get(field[1], ""), text)
@@ -334,7 +334,7 @@ def _option_values(variants: Sequence[str], prefix: str) -> list[str]:
 
 
 def _version_numbers(version: str) -> tuple[int, ...]:
-    """Return the numbers of a version such as 3.5.0-rc1, without those of its suffix."""
+    """Return a version as integers, without its suffix: (3, 5, 0) for "3.5.0-rc1"."""
     return tuple(map(int, re.findall(r"\d+", re.split("[a-zA-Z-]", version)[0])))
 
 
@@ -343,7 +343,7 @@ def _content(file: Path) -> bytes | None:
 
 
 def _functions_of_closest_workload(served: set[str]) -> list[str]:
-    """Return the functions of the built-in workload that has the largest share of its functions in `served`."""
+    """Guess from the functions in `served` which built-in workload the user means, and return all that it needs."""
     candidates = []
     for workload in (*WORKLOADS.values(), *VARIANTS):
         candidates.append([need for need in workload.needs if need in FUNCTIONS])

@@ -59,7 +59,7 @@ class Diagnosis:
         """The latest error of the bench's own startup requests."""
 
     def find_mistake(self) -> str:
-        """Describe a config mistake whose symptom has persisted, or return "". Rate-limited, so cheap to poll."""
+        """Describe a wrong address or TLS setting that has persisted, or return "". Rate-limited, so cheap to poll."""
         elapsed_s = stalls.awake_s() - self._checked_s
         if elapsed_s < INTERVAL_S:
             return ""

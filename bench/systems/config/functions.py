@@ -79,7 +79,7 @@ class ClientFile:
         return f"{self.file.name}:{self.functions[function].__code__.co_firstlineno}"
 
     def describe(self, error: BaseException, function: str = "") -> str:
-        """Return an exception as one line, with its position in the file, or else with that of `function`."""
+        """Format `error` as "client.py:12: KeyError: ...". If no frame is in the file, use the line of `function`."""
         frames = traceback.walk_tb(error.__traceback__)  # `extract_tb` would read the sources for each failed request.
         lines = [line for frame, line in frames if frame.f_code.co_filename == str(self.file)]
         if lines:
@@ -92,7 +92,7 @@ class ClientFile:
         return without_middle(one_line.rstrip(":"), MAX_REASON_CHARS)
 
     def is_bug(self, error: BaseException) -> bool:
-        """Return whether an exception is surely the user's: one of `PROGRAMMING_ERRORS` in the file, or from a mock."""
+        """Return whether `error` is surely a bug in user code, such as a NameError in this file or a mock's error."""
         frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
         modules = (frame.f_globals.get("__name__", "") for frame in frames)
         if any(f"{module}.".startswith(MOCKS) for module in modules):
@@ -175,7 +175,7 @@ class FunctionConnection:
         return self._result(function, call, Outcome.UNKNOWN)
 
     def open(self) -> Any:
-        """Return the result of the client file's `connect`, calling it if necessary. Raises as `invoke` does."""
+        """Return the library's connection, calling the user's `connect` if there is none. Raises as `invoke` does."""
         self._connected = self._connected or self._start("connect", *self._address, self._timeout_s)
         return self._result("connect", self._connected, Outcome.FAILED)
 
@@ -207,7 +207,7 @@ class FunctionConnection:
         raise CallError(reason, outcome, is_client_error=client.may_be_bug(error))
 
     def close(self) -> None:
-        """Close in the background, as soon as `connect` has returned. A broken connection often fails to close."""
+        """Close the library's connection in a thread, because closing a broken connection often hangs or fails."""
         connected, self._connected = self._connected, None
         if connected is not None:
             in_thread(lambda: self._close(connected.result()))

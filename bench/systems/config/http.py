@@ -127,7 +127,7 @@ def _compiled(json_path: str) -> ParsedResult:
 
 
 class ConfiguredConnection(HttpConnection):
-    """A connection that sends each request by the first means configured: action, HTTP template, client function."""
+    """A client's connection to a third-party node. Each request uses a node action, HTTP template or user function."""
 
     def __init__(
         self,
@@ -158,7 +158,7 @@ class ConfiguredConnection(HttpConnection):
         return response.content if response is not None and response.status_code in SUCCESSFUL else b""
 
     def describe_last(self, request: Request, response: Response) -> tuple[str, str]:
-        """Return one line each for the last request and its `response`: the HTTP messages, or the function's call."""
+        """Return (request, response) as lines for `doctor`: the last HTTP exchange, or the client function's call."""
         if request.function not in self._config.http_requests:
             arguments = ", ".join(f"{argument!r:.{QUOTED_BODY_BYTES}}" for argument in request.client_arguments())
             result = response.reason or f"{response.result!r:.{QUOTED_BODY_BYTES}}"

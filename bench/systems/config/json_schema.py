@@ -44,7 +44,7 @@ def json_schema() -> Schema:
 
 
 def _for_toml(key: Schema) -> Schema:
-    """Return the schema of a key without null, which TOML lacks, and without a default that only means "not set"."""
+    """Adapt one key's JSON Schema to TOML editors: remove null, which TOML lacks, and empty default values."""
     key = dict(key)
     default = msgspec.to_builtins(key.pop("default", None))
     if default not in (None, "", [], (), {}):

@@ -59,7 +59,7 @@ def node_fields(node: NodePlan, peers: Mapping[str, NodePlan]) -> dict[str, str]
 def template_fields(
     node: NodePlan, peers: Mapping[str, NodePlan], members: Sequence[str], config: SystemConfig, common: Fields
 ) -> dict[str, str]:
-    """Return all template fields of `node`, with the `common` ones. Lists such as ``{peers}`` cover only `members`."""
+    """Return the values of all ``{fields}`` in the node's templates. Lists such as ``{peers}`` cover only `members`."""
     roles = config.node_roles
     fields = {**common, **node_fields(node, peers)}
     for name, peer in peers.items():
@@ -346,7 +346,7 @@ class ConfiguredNode(ProgramProcess):
         return sorted(Address(local.host or "0.0.0.0", local.port) for _, local, remote in sockets if remote is None)
 
     def is_given_port(self, port: str) -> bool:
-        """Return whether the node's command, environment or files use the field of the port named `port`."""
+        """Return whether the config passes the port to the node: as a field in its command, environment or files."""
         config = self.config
         templates = (config.command, config.prepare, config.env, config.files, config.each)
         return any(field.removesuffix(".port") in _field_names(config, port) for field in fields_in(templates))
@@ -362,7 +362,7 @@ class ConfiguredNode(ProgramProcess):
 
 
 def _ready_check(config: SystemConfig) -> str:
-    """Return the address, URL or log text that shows that a node has started: by default, a port that it uses."""
+    """Return the template of the address, URL or log text that shows a node has started. The default is a port."""
     if config.ready and isinstance(config.ready, str):
         return config.ready
     fields = fields_in((config.command, config.prepare, config.env, config.files))

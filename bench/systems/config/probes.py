@@ -57,7 +57,7 @@ def why_no_connection(node: str, connection: ConfiguredConnection) -> str:
 
 
 def why_no_service(definition: Definition, connections: Iterable[ConfiguredConnection], workload: Workload) -> str:
-    """Try the workload on each connection, then close it. Return "" at the first success, or else the errors."""
+    """Send test requests to one node after another. Return "" as soon as one serves them, or else all errors."""
     reasons = []
     for connection in connections:
         with contextlib.closing(connection):
@@ -89,7 +89,7 @@ def _why_not_served(definition: Definition, client: ConfiguredConnection, worklo
 
 
 def _why_reads_fail(definition: Definition, client: ConfiguredConnection, workload: Workload) -> str:
-    """Send the workload's final reads, as a probe that writes nothing. Return the first error, or ""."""
+    """Test a node without writing, by sending the reads that end a run. Return the first error, or ""."""
     for request in workload.unread(Evidence((), {}, ()), (), 0.0):
         response = client.call(request)
         if response.outcome is not Outcome.OK:
@@ -98,7 +98,7 @@ def _why_reads_fail(definition: Definition, client: ConfiguredConnection, worklo
 
 
 def _check_paths(definition: Definition, function: str, response: Response, body: bytes) -> None:
-    """Raise UserError if the response shows that a JSON path is wrong. A value that is missing may only be late."""
+    """Raise UserError if the config's JSON path misses the index, or misses a probe value that is in `body`."""
     template = definition.config.http_requests.get(function)
     if isinstance(template, GetRequest) and response.result != PROBE_TEXT:
         written = PROBE_TEXT.encode()

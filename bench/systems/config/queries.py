@@ -16,7 +16,7 @@ SHORT_WAIT_S = 0.05
 
 
 class Queries:
-    """The queries to one node. After a timeout, a query runs in the background until the node responds."""
+    """Runs status queries to one node. After a timeout, callers fail fast while a background thread retries."""
 
     def __init__(self, timeout_s: float) -> None:
         self._timeout_s = timeout_s

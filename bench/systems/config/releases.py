@@ -53,19 +53,19 @@ class Release:
         self._named_version = "" if "/" in self.fields["release"] else self.fields["release"]
 
     def install(self, progress: ReportStep) -> None:
-        """Install any named version unless it is cached. Raises UserError if that fails or its folder is absent."""
+        """Install the version after "@" in the system's name, unless it is cached. Raises UserError on failure."""
         if self._named_version:
             self.fields["release"] = str(_install(self._config, self._named_version, progress))
         if not Path(self.fields["release"]).is_dir():
             raise UserError(f"{self.fields['release']} is not there; after @, name the program or its folder")
 
     def programs(self) -> list[str]:
-        """Return the paths of the programs that are the same for all nodes. Raises UserError if one is missing."""
+        """Return the nodes' executables, except paths with a per-node field. Raises UserError if one is missing."""
         programs = self._fill_common({command: shlex.split(command)[0] for command in self.commands})
         return [_find_program(program, self._folder, self.fields) for program in programs.values()]
 
     def probe(self) -> None:
-        """Run the config's `probe` command, unless it has already succeeded. Raises UnavailableError if it fails."""
+        """Check once that the system is installed, with the config's `probe` command. Raises UnavailableError."""
         if self._config.probe and not self._is_probed:
             self._run(fill_command(self._config.probe, self.fields))
             self._is_probed = True
@@ -92,7 +92,7 @@ class Release:
         return go_build.run(argv, env, self._folder, timeout_s=timeout_s)
 
     def _fill_common(self, templates: Fields) -> Fields:
-        """Fill the templates that need no field of a node, and omit the others."""
+        """Fill in `templates`, and omit any that uses a per-node field such as ``{data}``."""
         common = set(self.fields)
         return {name: fill(text, self.fields) for name, text in templates.items() if fields_in(text) <= common}
 

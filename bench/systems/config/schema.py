@@ -450,7 +450,7 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
 
     @property
     def node_roles(self) -> dict[str, str]:
-        """The role of each node, or nothing without roles."""
+        """The role of each node, such as {"n1": "sentinel"}. Empty if the config has no roles."""
         names = []
         for name, role in self.roles.items():
             names += [name] * role.count
@@ -552,7 +552,7 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
         return [*FIELDS, *self._addresses([*ports, "public", *public]), *self.options]
 
     def _fields_by_key(self) -> dict[str, list[str]]:
-        """Return the fields that the templates under each key may use."""
+        """Return the ``{fields}`` that each config key may use, such as "key" and "value" for "put"."""
         own = self._node_fields()
         keys_of_nodes = ("arguments", "config", "prepare", "join_arguments", "env", "files", "operations", *ACTIONS)
         return {
@@ -683,7 +683,7 @@ class InlineSystemConfig(SystemConfig, frozen=True, kw_only=True):
 
 
 def _with_additions(table: T, arguments: str, lines: str) -> T:
-    """Return a copy with `arguments` at `ARGUMENTS` or after the first command, and `lines` in the first file."""
+    """Return a copy of a config or role with extra command-line `arguments`, and extra `lines` in its first file."""
     commands = as_list(table.command)
     if any(ARGUMENTS in command for command in commands):
         commands = [command.replace(ARGUMENTS, arguments) for command in commands]
@@ -780,7 +780,7 @@ def _decoding(form: str) -> Iterator[None]:
 
 
 def _choices(location: str, problem: str) -> str:
-    """Return the valid keys or values at a location such as ``ports[...]``, as the end of a message, or ""."""
+    """Return advice to append to a validation error, such as the valid keys at `location`, or "" if there is none."""
     if "unknown field `expected`" in problem:
         return "; list the exits, log lines and outages that are by design in expected, above the first [table]"
     if re.fullmatch(r"expected.*\.(exit|outage)", location):

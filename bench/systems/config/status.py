@@ -181,7 +181,7 @@ def _role(reported: Mapping[str, Any], node: str, leader: str | None) -> str:
 
 
 def _lacks_key(content: bytes, path: str) -> bool:
-    """Return whether a plain path finds no key, as opposed to a null. JMESPath returns None for both."""
+    """Return whether a path such as ``a.b`` is absent from the JSON, and not just null. False for other JMESPath."""
     is_plain = to_jmespath(path) != path
     if not is_plain:
         return False

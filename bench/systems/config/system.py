@@ -205,7 +205,7 @@ class ConfiguredSystem(System):
         return self._diagnosis.likely_mistake() if has_timed_out else self._diagnosis.find_mistake()
 
     def form_cluster(self, stages: Collection[Stage] = ()) -> Iterator[str]:
-        """Run these `stages` of a first start, and yield the reason for each wait. A later call may repeat a stage.
+        """Run and check `stages` of the cluster's first start. Yield the error of each attempt that must be retried.
 
         By default, a cluster has formed once it serves requests or, without a workload, once its nodes list each other.
         """

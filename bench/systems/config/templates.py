@@ -44,7 +44,7 @@ def fields_in(template: object) -> set[str]:
 
 
 def settings_fields(settings: Settings) -> dict[str, str]:
-    """Return the fields such as ``settings.snapshot_threshold``, for programs that follow the bench's profiles."""
+    """Return the run's settings as template fields, such as ``settings.snapshot_threshold``, for node commands."""
     timeout_ms = round(settings.node.heartbeat_timeout_s * 1000)
     values = msgspec.structs.asdict(settings)
     node = values.pop("node")
@@ -60,7 +60,7 @@ def fill(template: str, fields: Mapping[str, object]) -> str:
 
 
 def fill_command(template: str, fields: Mapping[str, object]) -> list[str]:
-    """Fill a command and split it into words. Only ``{each:TEXT}`` and lists such as ``{peers...}`` give several."""
+    """Fill in a command and return its argv. Only ``{each:TEXT}`` and ``{peers...}`` lists expand to several words."""
     expanded = ARGUMENT_LIST.sub(lambda match: fill(match[0], fields), _expand_each(template, fields))
     return [fill(word, fields) for word in shlex.split(expanded)]
 

@@ -32,7 +32,7 @@ HANDSHAKE_ERROR = re.compile(
 
 
 class HandshakeErrors:
-    """The lines of a node's log that report a failed handshake."""
+    """Tracks failed TLS handshakes in a node's log: the most useful line, and for how long they have occurred."""
 
     def __init__(self) -> None:
         self.last_line = ""
@@ -52,7 +52,7 @@ class HandshakeErrors:
 
 
 def lacks_source_address(error: str) -> bool:
-    """Return whether an error is about a certificate that does not name 127.0.0.1, from which all links connect."""
+    """Return whether a TLS error says that a certificate lacks 127.0.0.1, the source address of the bench's proxies."""
     is_about_names = re.search(r"(?i)valid for|SANs?\b|match|alternative name", error)
     return bool(is_about_names and re.search(r"127\.0\.0\.1(?![:\d])", error))
 

@@ -149,12 +149,12 @@ class GoProgram:
         return _Function(text + self._entries[number], offset, *FUNCTION.unpack_from(self._functions, offset))
 
     def _extra_field(self, function: _Function, number: int) -> int:
-        """Return entry `number` of the PC data and then the function data, which follow the function's fixed fields."""
+        """Return entry `number` of the uint32 array after Go's `runtime._func`: first pcdata, then funcdata offsets."""
         start = function.offset + self._layout.function_bytes
         return int(UINT32.unpack_from(self._functions, start + number * UINT32.size)[0])
 
     def _inline_tree(self, function: _Function) -> int:
-        """Return the position of the function's inlined calls relative to `gofunc`, or `ABSENT`."""
+        """Return the offset of the function's table of inlined calls from `moduledata.gofunc`, or `ABSENT` if none."""
         data_count = self._functions[function.offset + self._layout.function_bytes - 1]
         has_tree = function.pc_data_count > INLINE_INDEX and data_count > INLINE_TREE
         return self._extra_field(function, function.pc_data_count + INLINE_TREE) if has_tree else ABSENT

@@ -74,7 +74,7 @@ def program_pids(pids: Iterable[int]) -> list[int]:
 
 
 def attach_commands(pids: Iterable[int]) -> list[str]:
-    """Return a debugger command for each of the `program_pids` among `pids`, and permit tracing them."""
+    """Return a shell command that attaches a debugger to each of a node's programs, and permit tracing them."""
     commands = []
     for pid in program_pids(pids):
         with contextlib.suppress(NoStacksError, OSError, psutil.Error):  # It has just exited.
@@ -84,7 +84,7 @@ def attach_commands(pids: Iterable[int]) -> list[str]:
 
 
 def threads_of(pids: Iterable[int], *, may_stop: bool = True) -> list[Thread]:
-    """Return the threads of a node's processes. Without `may_stop`, gdb is not used. Raises NoStacksError for none."""
+    """Dump a node's threads, or raise NoStacksError. gdb pauses a process, so it runs only with `may_stop`."""
     if reason := host.LACKS.get("stacks"):
         raise NoStacksError(reason)
     threads = []

@@ -9,7 +9,7 @@ from bench.systems.wire.http_api import HttpApi
 
 
 class DecodedConnection:
-    """Passes each write in a connection's bytes to `report`. Thread-safe.
+    """Decodes an external client's TCP connection, and passes each write request to `report`. Thread-safe.
 
     In an unknown protocol, and after bytes that do not fit a known one, every request may write anything.
     """
@@ -59,7 +59,7 @@ class DecodedConnection:
 
 
 class _UnknownProtocol:
-    """The decoder of an unknown protocol. All bytes between two responses are one write, which never completes."""
+    """The fallback decoder. It reports each request as a write to any key, whose outcome stays unknown."""
 
     def __init__(self, report: Report) -> None:
         self._report = report

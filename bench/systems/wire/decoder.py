@@ -12,7 +12,7 @@ Parser = Generator[None, None, T]
 
 
 class Write(NamedTuple):
-    """A request that may change data, or a fully decoded one (see `request`). ``Write()`` may write anything."""
+    """A decoded request of an external client, and the keys that it may change. ``Write()`` may change any key."""
 
     command: str = ""
     """Its name in the protocol, such as INCR."""
@@ -43,7 +43,7 @@ Report = Callable[[Write], Complete]
 
 
 def ignore(outcome: Outcome) -> None:
-    """Discard the outcome of a read."""
+    """Do nothing. This is the completion callback of a request that is not tracked, such as a read."""
 
 
 class Incoming:

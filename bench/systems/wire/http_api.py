@@ -12,7 +12,7 @@ FieldValues = dict[str, str]
 
 
 class HttpTemplate(NamedTuple):
-    """A request whose path and body may have fields, such as ``{key}``. A table stands for JSON."""
+    """A pattern for HTTP requests, with fields such as ``{key}`` in its path and body. A dict body matches JSON."""
 
     method: str
     path: str

@@ -77,7 +77,7 @@ def _single_write(command: str, arguments: io.BytesIO) -> Write:
 
 
 def _transaction(arguments: io.BytesIO) -> Write:
-    """Decode a ZooKeeper `multi` request. It is marked as not understood if it creates non-persistent znodes."""
+    """Decode a `multi` request. If it creates ephemeral or sequential znodes, it counts as a write to any key."""
     keys: list[str] = []
     effects: set[RequestEffect] = set()
     digests: list[int] = []

@@ -44,7 +44,7 @@ def call(fields: dict[str, str], timeout_s: float | None, *requests: tuple[int, 
 
 
 def get(http: HTTPConnection, key: str, linearizable: bool, fields: dict[str, str]) -> bytes | None:
-    """Read after a write, which a deposed leader cannot commit. The demo might send the two to different nodes."""
+    """Read linearizably: first commit a dummy write on the same connection, which a deposed leader cannot do."""
     write = f"REPLACE INTO model VALUES ('barrier', '{uuid.uuid4()}')"
     select = f"SELECT value FROM model WHERE key = CAST(x'{key.encode().hex()}' AS TEXT)"
     requests = [

@@ -126,7 +126,7 @@ def append(http: HttpClient, value: str) -> int | Response:
 
 
 def read(http: HttpClient, start: int, fields: Fields) -> list[tuple[int, bytes]]:
-    """Return the next entries of the client's watch. Open a new watch unless the old one has reached `start`."""
+    """Return (revision, value) for writes to the key "log" from revision `start` on, reusing an open watch."""
     stream = watches.get(http, {}).get(start)
     if stream is None:
         stream = watch(Address.parse(fields["public"]), max(start, 1))

@@ -31,7 +31,7 @@ async def append(nats: NATS, value: str) -> object:
 
 
 async def read(nats: NATS, start: int) -> list[tuple[int, bytes]]:
-    """Get a batch directly, from any replica."""
+    """Return up to 500 (sequence, data) entries from `start` on, by a direct get that any replica may serve."""
     inbox = await nats.subscribe(nats.new_inbox())
     request = {"seq": max(start, 1), "next_by_subj": "log", "batch": 500}
     await nats.publish("$JS.API.DIRECT.GET.LOG", json.dumps(request).encode(), inbox.subject)

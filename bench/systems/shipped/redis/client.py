@@ -67,7 +67,7 @@ def members(db: Redis, fields: dict[str, str]) -> list[object]:
 
 
 def transfer(db: Redis, target: dict[str, str], fields: dict[str, str]) -> None:
-    """Give the target the best priority, and request a failover once Sentinel has seen that."""
+    """Make `target` the primary: give it the best replica priority, wait for Sentinel to see that, and fail over."""
     sentinel = Redis.from_url(f"redis://{fields['sentinel']}", socket_timeout=1)
 
     def priorities() -> dict[str, int]:
