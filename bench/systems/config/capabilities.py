@@ -27,7 +27,7 @@ NEEDED_KEYS = {
     ),
     "snapshot_index": ("the snapshot index", ["snapshot_index"], "add snapshot_index to [status]"),
     "perform": (
-        "operators' actions, such as a compaction",
+        "admin operations, such as a compaction",
         ["operations"],
         "add [operations.NAME] for an admin action",
     ),
@@ -61,7 +61,7 @@ def find_missing_capability(definition: CapabilitySource, need: str) -> MissingC
     if need == "self_bootstrap" and definition.defined_names & {"init", "roles"}:
         return MissingCapability("the system config has `init` or roles, whose setup may need a healthy network")
     if need == "drops_peers" and not _may_drop_peers(definition):
-        return MissingCapability("if nodes give up a silent peer, report their views, and add forgets_after = SECONDS")
+        return MissingCapability("if nodes evict an unreachable peer, add [members] and forgets_after = SECONDS")
     for capabilities, reason in ruled_out(definition.config, definition.guarantees):
         if need in capabilities:
             return MissingCapability(reason)
@@ -71,7 +71,7 @@ def find_missing_capability(definition: CapabilitySource, need: str) -> MissingC
 def ruled_out(config: SystemConfig, guarantees: Mapping[str, str]) -> Iterator[tuple[Collection[str], str]]:
     """Yield each group of capabilities that the system's design rules out, with the reason."""
     if config.client or config.put or config.actions or config.ready:
-        yield ["bootstrap_faults"], "no fault begins before the cluster is ready"
+        yield ["bootstrap_faults"], "the bench must set up this system before the first fault"
     if guarantees.get("consistency") == "eventual":
         yield ["linearizable_writes", "strong_consistency"], 'the system config has consistency = "eventual"'
     elif guarantees.get("consistency") == "linearizable-writes":

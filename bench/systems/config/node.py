@@ -336,7 +336,7 @@ class ConfiguredNode(ProgramProcess):
         if self._has_started:
             return self.last_query
         if not self._is_polled:
-            return f"it has not written {self.ready_check!r}"
+            return f"its log does not contain {self.ready_check!r}"
         listens = ", ".join(map(str, self.listeners())) or "no address"
         return f"nothing responds at {self.ready_check}; it listens at {listens}"
 

@@ -51,7 +51,7 @@ def request_dump(pid: int, request: Callable[[Path], None]) -> list[Thread]:
     deadline_s = time.monotonic() + TIMEOUT_S / 2
     while not response.exists():
         if time.monotonic() > deadline_s:
-            raise NoStacksError("its hook has failed, or its main thread is blocked outside the interpreter")
+            raise NoStacksError("the stack hook did not respond: it has failed, or the main thread is in native code")
         time.sleep(POLL_S)
     threads = msgspec.json.decode(response.read_bytes(), type=list[Thread])
     response.unlink()
