@@ -71,16 +71,12 @@ class DirectTraffic:
         """
         with self._lock:
             self._sample()
-            used = {
-                connection: self._clients[connection]
-                for connection in self._client_bytes
-                if self._is_bypass(connection)
-            }
+            bypasses = filter(self._is_bypass, self._client_bytes)
+            used = {connection: self._clients[connection] for connection in bypasses}
             self._nodes = nodes
             self._is_relay = is_relay
-            self._total_bytes = (
-                {TcpConnection(*ends): count for ends, count in host.connections(nodes)} if nodes else {}
-            )
+            connections = host.connections(nodes) if nodes else ()
+            self._total_bytes = {TcpConnection(*ends): count for ends, count in connections}
             self._client_bytes.clear()
             dialled, self._dialled = self._dialled, set()
         if nodes and self._marks_actions:

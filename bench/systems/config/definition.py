@@ -163,18 +163,15 @@ class Definition(SystemDefinition):
         known |= {workload.name: workload for workload in served}
         if self._workload_name not in known:
             kind = self.name.partition("@")[0]
-            raise UserError(
-                f"{kind} has no workload {self._workload_name!r}; its functions allow {', '.join(known) or 'none'}"
-            )
+            choices = ", ".join(known) or "none"
+            raise UserError(f"{kind} has no workload {self._workload_name!r}; its functions allow {choices}")
         return known[self._workload_name]
 
     def missing_capability(self, need: str) -> MissingCapability | None:
         if need == "workload":
-            return (
-                None
-                if supported_workloads(self)
-                else (find_missing_capability(self, "put") or find_missing_capability(self, "get"))
-            )
+            if supported_workloads(self):
+                return None
+            return find_missing_capability(self, "put") or find_missing_capability(self, "get")
         if need == "single_writes":
             workload = default_workload(self)
             if workload.write is None:

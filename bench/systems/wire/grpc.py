@@ -53,9 +53,8 @@ class GrpcDecoder:
             if frame.type in (HEADERS, CONTINUATION):
                 header_block += frame.payload
                 if frame.flags & END_HEADERS:
-                    self._on_call(
-                        frame.stream_id, dict(self._headers.decode(header_block, raw=True))[b":path"].decode()
-                    )
+                    headers = dict(self._headers.decode(header_block, raw=True))
+                    self._on_call(frame.stream_id, headers[b":path"].decode())
                     header_block = b""
             elif frame.type == DATA and frame.stream_id in self._incomplete:
                 self._on_data(frame)
