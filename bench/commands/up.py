@@ -9,9 +9,7 @@ import signal
 import socket
 import sys
 import time
-from collections.abc import Callable
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -77,6 +75,8 @@ class UpOptions(NamedTuple):
     """The divisor for the delays of Prometheus alerts, or None to run without Prometheus."""
     listener: socket.socket | None
     """The socket for the live page and the control API, or None for a free port on loopback."""
+    fetch_s: float
+    """The time spent installing programs, which the printed startup time leaves out."""
 
 
 def _listen_address(text: str) -> Address:
@@ -153,10 +153,10 @@ def up_command(
         prometheus = False
         if not detach:  # Otherwise the background process warns, and its output is shown.
             print_lines(console(stderr=True), f"bench: running without Prometheus: {missing}")
-    if spare:
-        _require(system, "join", "--spare needs a system that can add members")
-    if seeded_bug:
-        _require(system, "seeded_bugs", "--seeded-bug is for the bundled node")
+    if spare and (reason := system.definition.why_unsupported("join")):
+        raise click.UsageError(f"--spare needs a system that can add members: {reason}")
+    if seeded_bug and (reason := system.definition.why_unsupported("seeded_bugs")):
+        raise click.UsageError(f"--seeded-bug is for the bundled node: {reason}")
     settings = settings_from_environment(system.definition, profile)
     needs = ("full_disk",) if full_disk else ()
     required = Requirements(name=f"up-{name}", nodes=nodes, spare=spare, needs=needs, settings=settings or Settings())
@@ -176,7 +176,7 @@ def up_command(
             timeout_scale=timeout_scale,
             disk=disk,
         )
-        _run(spec, runs, UpOptions(name, detached, alerts_faster if prometheus else None, listener), fetch_s)
+        _run(spec, runs, UpOptions(name, detached, alerts_faster if prometheus else None, listener, fetch_s))
 
 
 def _chosen_system(system: SystemSpec | None, command: str | None) -> SystemSpec:
@@ -210,14 +210,7 @@ def _listen(address: Address) -> socket.socket:
     return listener
 
 
-def _require(system: SystemSpec, capability: str, problem: str) -> None:
-    """Raise a usage error that begins with `problem` if the system lacks a capability."""
-    reason = system.definition.why_unsupported(capability)
-    if reason is not None:
-        raise click.UsageError(f"{problem}: {reason}")
-
-
-def _run(spec: RunSpec, runs: Path, options: UpOptions, fetch_s: float) -> None:
+def _run(spec: RunSpec, runs: Path, options: UpOptions) -> None:
     from bench.control.serving import SIGNALS, StopRequests  # Slow to import, and --detach does not need it.
 
     stop_requests = StopRequests()
@@ -232,7 +225,7 @@ def _run(spec: RunSpec, runs: Path, options: UpOptions, fetch_s: float) -> None:
         starting.stop()
         cluster = session.live_cluster()
         cluster.backend.external.record_command = ExternalCommands(cluster).record
-        reason = _serve(cluster, options, stop_requests, out, fetch_s)
+        reason = _serve(cluster, options, stop_requests, out)
         print_last(reason)
         record_last_state(cluster)
         session.end_test()
@@ -251,15 +244,12 @@ def _print_result(run: store.StoredRun) -> None:
     print_last(storage_summary(run))
 
 
-def _serve(cluster: LiveCluster, options: UpOptions, stop_requests: StopRequests, out: Console, fetch_s: float) -> str:
-    """Make a first write, then serve the control API and show the status until shutdown. Return why it shut down.
-
-    `fetch_s`, the time spent installing programs, is subtracted from the startup time shown.
-    """
+def _serve(cluster: LiveCluster, options: UpOptions, stop_requests: StopRequests, out: Console) -> str:
+    """Make a first write, then serve the control API and show the status until shutdown. Return why it shut down."""
     from bench.control.serving import serving
 
     leader = cluster.put(FIRST_WRITE_KEY, "write") if cluster.supports("put") else cluster.nodes[0]
-    seconds = time.time() - psutil.Process().create_time() - fetch_s
+    seconds = time.time() - psutil.Process().create_time() - options.fetch_s
     with out.status("checking replication"):
         problems = list(setup_problems(cluster, leader))
     for problem in problems:
@@ -275,12 +265,7 @@ def _serve(cluster: LiveCluster, options: UpOptions, stop_requests: StopRequests
     with serving(options.name, cluster, stop_requests, options.listener) as commands:
         try:
             _print_instructions(cluster, options.name, leader, seconds, out)
-            announce = partial(_announce_exits, cluster, out)
-            if out.is_terminal:
-                _watch(out, commands, stop_requests, announce)
-            else:
-                out.print(cluster_table(commands.status()), soft_wrap=True)
-            return stop_requests.wait(announce)
+            return _watch(cluster, commands, stop_requests, out)
         except (BrokenPipeError, SystemExit):  # rich ends the program when its reader is gone.
             return OUTPUT_CLOSED
         except OSError as error:
@@ -313,18 +298,22 @@ def _print_configuration(run_folder: Path, address: str, out: Console) -> None:
         print_lines(out, f"metrics: http://{address}/metrics (at each node's address, not on port 8080)")
 
 
-def _announce_exits(cluster: LiveCluster, out: Console) -> None:
-    for announcement in cluster.backend.processes.announcements():
-        print_lines(out, announcement)
+def _watch(cluster: LiveCluster, commands: Commands, stop_requests: StopRequests, out: Console) -> str:
+    """Show the status table and each node's exit until shutdown is requested. Return the reason for the shutdown."""
 
+    def announce_exits() -> None:
+        for announcement in cluster.backend.processes.announcements():
+            print_lines(out, announcement)
 
-def _watch(out: Console, commands: Commands, stop_requests: StopRequests, meanwhile: Callable[[], None]) -> None:
-    """Redraw the status table on a terminal until shutdown is requested. Calls `meanwhile` before each redraw."""
-    with Live(console=out, auto_refresh=False) as live:
-        while stop_requests.empty():
-            meanwhile()
-            live.update(cluster_table(commands.status(), with_events=True), refresh=True)
-            time.sleep(REFRESH_S)
+    if out.is_terminal:
+        with Live(console=out, auto_refresh=False) as live:
+            while stop_requests.empty():
+                announce_exits()
+                live.update(cluster_table(commands.status(), with_events=True), refresh=True)
+                time.sleep(REFRESH_S)
+    else:
+        out.print(cluster_table(commands.status()), soft_wrap=True)
+    return stop_requests.wait(announce_exits)
 
 
 def _detach(name: str, system: SystemSpec) -> None:
