@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
+from typing import Any, NamedTuple
 
 import click
 from rich.console import Console
@@ -25,8 +26,6 @@ from bench.report.console import console, print_lines
 from bench.report.progress import showing
 from bench.runs.round_files import known_rounds
 from bench.search.case_options import CaseOptions
-from bench.search.case_result import CaseResult
-from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace
 from bench.search.explore import Search
 from bench.search.replay import print_case_result, write_report_if_kept
@@ -36,6 +35,24 @@ from bench.search.shrinker import as_test_hint, shrink_failures
 from bench.systems.spec import DEFAULT_SYSTEM
 from faults.errors import UserError
 from faults.phrases import counted
+
+
+class ExploreOptions(NamedTuple):
+    nodes: int | None
+    seeds: str
+    seeded_bug: str | None
+    faults: str
+    rounds: str
+    limit_ms: int | None
+    keep_going: bool
+    ignored: tuple[str, ...]
+    resume: bool
+    dask: str | None
+    no_shrink: bool
+    keep_all: bool
+    verbose: bool
+    wants_json: bool
+    junit: Path | None
 
 
 @click.command("explore", epilog=f"Example: {PROGRAM} explore --seeded-bug ack_on_append")
@@ -65,24 +82,7 @@ from faults.phrases import counted
 @click.option("--verbose", "-v", is_flag=True, help="Print every case, round and event, and all that was skipped.")
 @json_option
 @click.option("--junit", type=click.Path(path_type=Path), metavar="FILE", help="Also write JUnit XML.")
-def explore_command(
-    options: CaseOptions,
-    nodes: int | None,
-    seeds: str,
-    seeded_bug: str | None,
-    faults: str,
-    rounds: str,
-    limit_ms: int | None,
-    keep_going: bool,
-    ignored: tuple[str, ...],
-    resume: bool,
-    dask: str | None,
-    no_shrink: bool,
-    keep_all: bool,
-    verbose: bool,
-    wants_json: bool,
-    junit: Path | None,
-) -> None:
+def explore_command(shared: CaseOptions, **values: Any) -> None:
     """Inject faults until a case is INVALID, and say what was tested.
 
     Each seed gives one case: many rounds on one cluster of real processes under load. The search records each kind of
@@ -91,23 +91,15 @@ def explore_command(
 
     A search stores its result as it goes. After an interruption or --for, the same command with --resume continues it.
     """
-    selected = ranges_of(select_seeds(seeds))
-    if dask not in (None, "local"):
+    options = ExploreOptions(**values)
+    if options.dask not in (None, "local"):
         refuse("is for this machine; a Dask cluster has its own workers", "--jobs")
-    space, runner = _prepare(options, nodes, seeded_bug, _names(faults), rounds)
-    search = Search(
-        space,
-        replace(runner, keep_all=keep_all),
-        selected,
-        keep_going=keep_going or dask is not None,
-        resume=resume,
-        ignored=ignored,
-    )
-    if resume:
+    search = _prepare(shared, options)
+    if options.resume:
         _print_progress(_describe_resumption(search))
     try:
-        with writing_junit(junit, lambda: _junit_cases(search)):
-            _run(search, dask, limit_ms, shrinks=not no_shrink, verbose=verbose, wants_json=wants_json)
+        with writing_junit(options.junit, lambda: _junit_cases(search)):
+            _run(search, options)
     except UserError as error:
         if not search.result.signatures:
             raise
@@ -115,23 +107,25 @@ def explore_command(
     sys.exit(search.result.verdict.exit_status)
 
 
-def _prepare(
-    options: CaseOptions, nodes: int | None, seeded_bug: str | None, faults: list[str], rounds: str
-) -> tuple[SearchSpace, CaseRunner]:
-    """Return the search space that the options select, and the runner for its cases. A wrong name raises UserError."""
-    system = options.system or DEFAULT_SYSTEM
-    settings = system.definition.effective_settings(Settings(), timeout_scale=options.timeout_scale)
+def _prepare(shared: CaseOptions, options: ExploreOptions) -> Search:
+    """Fetch the system's programs, and return the search that the options select. A wrong name raises UserError."""
+    seeds = ranges_of(select_seeds(options.seeds))
+    faults = _names(options.faults)
+    system = shared.system or DEFAULT_SYSTEM
+    settings = system.definition.effective_settings(Settings(), timeout_scale=shared.timeout_scale)
     space = SearchSpace(
-        seeded_bug=seeded_bug,
-        visibility=options.visibility or Visibility.TRACES,
+        seeded_bug=options.seeded_bug,
+        visibility=shared.visibility or Visibility.TRACES,
         system=system,
         timeout_scale=settings.timeout_scale,
-        disk=options.disk,
+        disk=shared.disk,
         left_out=faults_left_out(faults),
     )
-    round_file, names = _file_and_names(rounds)
-    runner = prepare_runner(options, "explore", round_file)
-    return space.with_selection(names, known_rounds(runner.round_file), faults, nodes), runner
+    round_file, names = _file_and_names(options.rounds)
+    runner = replace(prepare_runner(shared, "explore", round_file), keep_all=options.keep_all)
+    space = space.with_selection(names, known_rounds(runner.round_file), faults, options.nodes)
+    keep_going = options.keep_going or options.dask is not None
+    return Search(space, runner, seeds, keep_going=keep_going, resume=options.resume, ignored=options.ignored)
 
 
 def _names(option: str) -> list[str]:
@@ -150,21 +144,19 @@ def _describe_resumption(search: Search) -> str:
     return f"resuming search {search.result.id} with {done}: {rest}"
 
 
-def _run(
-    search: Search, dask: str | None, limit_ms: int | None, *, shrinks: bool, verbose: bool, wants_json: bool
-) -> None:
-    """Run the search, shrink its failures, and print the result even after Ctrl-C. `limit_ms` covers both phases."""
-    out = console(stderr=wants_json)
+def _run(search: Search, options: ExploreOptions) -> None:
+    """Run the search, shrink its failures, and print the result even after Ctrl-C. --for covers both phases."""
+    out = console(stderr=options.wants_json)
     began_s = time.monotonic()
     ended_s = None
-    limit_s = math.inf if limit_ms is None else limit_ms / 1000
+    limit_s = math.inf if options.limit_ms is None else options.limit_ms / 1000
     try:
-        _explore(out, search, dask, limit_s, verbose=verbose)
+        _explore(out, search, options, limit_s)
         ended_s = time.monotonic()
-        shrink_failures(out, search, began_s + limit_s - ended_s if shrinks else 0)
+        shrink_failures(out, search, 0 if options.no_shrink else began_s + limit_s - ended_s)
     finally:
         report = SearchReport(search, (ended_s or time.monotonic()) - began_s)
-        _print_result(out, report, verbose=verbose, wants_json=wants_json)
+        _print_result(out, report, options)
         if ended_s is None and search.result.done:
             with suppress(OSError):  # After SIGHUP there may be no terminal to write to.
                 _print_progress("to continue this search, run the same command with --resume")
@@ -181,20 +173,22 @@ def _file_and_names(rounds: str) -> tuple[str | None, list[str]]:
     return next(iter(files), None), [word for word in words if word not in files]
 
 
-def _explore(out: Console, search: Search, dask: str | None, limit_s: float, *, verbose: bool) -> None:
-    """Run the search, show its progress, and announce each new kind of violation."""
+def _explore(out: Console, search: Search, options: ExploreOptions, limit_s: float) -> None:
+    """Run the search, show its progress, and announce each new failure signature."""
     print_lines(out, "each case starts a cluster and runs rounds on it: short fault scenarios, which `list` describes")
     announced = set(search.result.signatures)
     reported = set(announced)
     with (
-        search.workers(dask, _print_progress) as workers,
+        search.workers(options.dask, _print_progress) as workers,
         showing(out, _describe_progress(search), limit_s) as progress,
         closing(search.run(workers, limit_s)) as batches,
     ):
         for results in batches:
             for result in results:
                 write_report_if_kept(result)
-                _print_case(out, search, result, verbose=verbose)
+                # The first case without a verdict is always shown, because it may mean a bad setup.
+                if options.verbose or (not result.is_decided and result.run is search.totals.runs(decided=False)[0]):
+                    print_case_result(out, result)
             for signature in sorted(search.found - announced):
                 announced.add(signature)
                 print_lines(out, _announcement(search, signature, time.monotonic() - progress.began_s))
@@ -216,14 +210,8 @@ def _describe_progress(search: Search) -> str:
     return f"exploring: {counted(begun, 'round')}, {findings}"
 
 
-def _print_case(out: Console, search: Search, result: CaseResult, *, verbose: bool) -> None:
-    """Print the case's result if `verbose`, or if it is the first without a verdict, which may mean a bad setup."""
-    if verbose or (not result.is_decided and result.run is search.totals.runs(decided=False)[0]):
-        print_case_result(out, result)
-
-
 def _announcement(search: Search, signature: str, after_s: float) -> str:
-    """Return the progress line for a new kind of violation, found `after_s` seconds into the search."""
+    """Return the progress line for a new failure signature, found `after_s` seconds into the search."""
     if failure := search.result.failures.get(signature):
         verdict = failure.result.verdict
         seed = failure.case.seed
@@ -240,17 +228,17 @@ def _report_hint(search: Search, signature: str) -> str:
     return f"{label}: {terminal.relative_path(run.stored.report)}\n{as_test_hint(search.result.failures[signature])}"
 
 
-def _print_result(out: Console, report: SearchReport, *, verbose: bool, wants_json: bool) -> None:
+def _print_result(out: Console, report: SearchReport, options: ExploreOptions) -> None:
     page = report.write_page()
-    print_lines(out, report.text(page, verbose=verbose))
-    if verbose:
+    print_lines(out, report.text(page, verbose=options.verbose))
+    if options.verbose:
         print_lines(out, report.overview_text())
-    if wants_json:
+    if options.wants_json:
         click.echo(json.dumps(report.as_json(page)))
 
 
 def _junit_cases(search: Search) -> Iterator[JunitCase]:
-    """Yield a JUnit test case for each kind of violation or, if there is none, one for the whole search."""
+    """Yield a JUnit test case for each failure signature or, if there is none, one for the whole search."""
     result = search.result
     for signature in sorted(result.signatures):
         failure = result.failures[signature]
