@@ -9,7 +9,7 @@ from typing import Any
 import click
 import msgspec
 
-from bench.commands.common.options import GoDuration, cluster_command, mode_option
+from bench.commands.common.options import GoDuration, cluster_command
 from bench.control import handover
 from bench.control.client import find, send_command
 from bench.systems.spec import SystemSpec
@@ -62,6 +62,13 @@ def _one_port(context: click.Context, option: click.Parameter, names: tuple[str,
     return names[0] if names else ""
 
 
+mode_option = click.option(
+    "--mode",
+    type=click.Choice([mode.value for mode in Mode]),
+    default=Mode.BLACKHOLE.value,
+    show_default=True,
+    help="A blackhole drops the packets, refuse closes the connections, and hold delivers the traffic at the heal.",
+)
 port_option = click.option(
     "--port",
     metavar="NAME",

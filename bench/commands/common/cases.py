@@ -41,24 +41,20 @@ json_option = click.option("--json", "wants_json", is_flag=True, help="Print the
 
 def case_options(function: Callable[..., None]) -> Callable[..., None]:
     """Add the `CaseOptions` to a command, which receives them as its first argument."""
+    black_box = "Check only what clients and status requests can see, as for a third-party system."
+    jobs = "The number of cases to run in parallel. By default, as many as keep the cores busy."
 
+    @system_option
+    @click.option("--black-box", "visibility", type=Visibility, flag_value=Visibility.BLACK_BOX, help=black_box)
+    @click.option("--jobs", type=click.IntRange(1, 256), help=jobs)
+    @timeout_scale_option
+    @disk_option
     @functools.wraps(function)
     def call(**values: Any) -> None:
         options = CaseOptions(*(values.pop(name) for name in CaseOptions._fields))
         function(options, **values)
 
-    command: Callable[..., None] = call
-    black_box = "Check only what clients and status requests can see, as for a third-party system."
-    jobs = "The number of cases to run in parallel. By default, as many as keep the cores busy."
-    for option in (
-        disk_option,
-        timeout_scale_option,
-        click.option("--jobs", type=click.IntRange(1, 256), help=jobs),
-        click.option("--black-box", "visibility", type=Visibility, flag_value=Visibility.BLACK_BOX, help=black_box),
-        system_option,
-    ):
-        command = option(command)
-    return command
+    return call
 
 
 def prepare_runner(options: CaseOptions, name: str, round_file: str | None = None) -> CaseRunner:

@@ -15,7 +15,6 @@ from bench.scenarios.known_bugs import BUGS
 from bench.systems.spec import DEFAULT_SYSTEM, NAMES, SystemSpec
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError, require_known
-from faults.links import Mode
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -25,13 +24,6 @@ name_option = click.option(
     default=DEFAULT_NAME,
     show_default=True,
     help="The cluster's name, if several are running.",
-)
-mode_option = click.option(
-    "--mode",
-    type=click.Choice([mode.value for mode in Mode]),
-    default=Mode.BLACKHOLE.value,
-    show_default=True,
-    help="A blackhole drops the packets, refuse closes the connections, and hold delivers the traffic at the heal.",
 )
 
 
