@@ -114,12 +114,9 @@ def cli() -> None:
 
 
 def _starts_nodes(arguments: Sequence[str]) -> bool:
-    match arguments:
-        case [_, *more] if any(word in HELP or word == "--detach" for word in more):
-            return False
-        case ["up" | "measure", *_]:
-            return True
-    return False
+    if not arguments or arguments[0] not in ("up", "measure"):
+        return False
+    return not any(word in HELP or word == "--detach" for word in arguments)
 
 
 def _may_use_bundled_node(arguments: Sequence[str]) -> bool:
