@@ -49,7 +49,7 @@ def doctor_command(system: SystemSpec | None, no_start: bool, timeout_scale: flo
     starts_cluster = system is not None and system.is_third_party and not no_start
     if not starts_cluster:
         refuse("has no effect, because no system config is tried", "--timeout-scale")
-    required, optional = _rows(system)
+    required, optional = _check_prerequisites(system)
     if starts_cluster:
         required = [row for row in required if not row.ok]
         optional = [row for row in optional if not row.ok and row.item != PROMETHEUS]
@@ -73,10 +73,14 @@ def doctor_command(system: SystemSpec | None, no_start: bool, timeout_scale: flo
         sys.exit(0 if passed else 1)
 
 
-def _rows(system: SystemSpec | None) -> tuple[list[Prerequisite], list[Prerequisite]]:
+def _check_prerequisites(system: SystemSpec | None) -> tuple[list[Prerequisite], list[Prerequisite]]:
     """Check the prerequisites for running `system`, and return the results as (required, optional)."""
-    required = _environment()
-    required.append(_probe("toxiproxy-server", _toxiproxy))
+    required = [
+        _probe("version", lambda: f"sources {code_digest()[:8]}, Python {platform.python_version()}"),
+        _probe("runs folder", lambda: require_local_disk(runs_folder().absolute())),
+        _probe("state folder", registry.require_state_folder),
+        _probe("toxiproxy-server", _toxiproxy),
+    ]
     optional = []
     if system:
         required += [_system(version) for version in system.versions]
@@ -125,12 +129,3 @@ def _kernel_features() -> Iterator[Prerequisite]:
         ("clock jumps", wall_clock.why_unavailable(), "the wall clock of any program can be moved"),
     ):
         yield Prerequisite(item, not problem, problem or benefit)
-
-
-def _environment() -> list[Prerequisite]:
-    """Check the folders and variables that a cluster needs."""
-    return [
-        _probe("version", lambda: f"sources {code_digest()[:8]}, Python {platform.python_version()}"),
-        _probe("runs folder", lambda: require_local_disk(runs_folder().absolute())),
-        _probe("state folder", registry.require_state_folder),
-    ]

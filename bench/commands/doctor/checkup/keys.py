@@ -84,6 +84,7 @@ class KeyProbe:
         self._cluster = cluster
         self._system = system
         self._definition = system.definition
+        self._at = system.definition.at_action
         self._on_wait = on_wait
         self._executed = executed
         self._served_functions: set[str] = set()
@@ -323,9 +324,6 @@ class KeyProbe:
 
     def _is_http(self, function: str) -> bool:
         return function in self._definition.config.http_requests
-
-    def _at(self, function: str, advice: str) -> str:
-        return self._definition.at_action(function, advice)
 
     def _why_not_served(self, function: str, exchanges: Sequence[Exchange]) -> str:
         """Return the config mistake that these failures point to. "" if none, or if `function` has ever succeeded."""

@@ -163,22 +163,19 @@ class _Steps:
             yield self._perform("reads", self._read_keys)
             if self._cluster.supports("cas"):
                 yield self._perform("compares and sets", self._keys.try_compare_and_set)
-            yield self._perform("finds the leader", self._find_leader)
-            yield from self._members_step()
+        else:
+            yield self._perform("responds", self._await_service)
+        yield self._perform("finds the leader", self._find_leader)
+        if self._cluster.supports("members"):
+            yield self._perform("lists the members", self._list_members)
+        if self._has_keys:
             yield self._perform("restarts", self._restart_with_keys)
             yield self._perform("passes the checks", self._load_and_check)
         else:  # Only the recovery phase can read such a workload back, and the recovery phase needs the leader.
-            yield self._perform("responds", self._await_service)
-            yield self._perform("finds the leader", self._find_leader)
-            yield from self._members_step()
             yield self._perform("writes", self._load)
             yield self._perform("reads", self._check)
             yield self._perform("restarts", self._restart_and_check)
         yield self._perform("keeps its data in {data}", self._locate_data)
-
-    def _members_step(self) -> Iterator[StepResult]:
-        if self._cluster.supports("members"):
-            yield self._perform("lists the members", self._list_members)
 
     def _perform(self, step: str, function: Callable[[], str]) -> StepResult:
         self._step = step
