@@ -194,8 +194,7 @@ class SearchReport:
             yield self._result.reason
         if self._search.done_earlier and not self._search.totals.submitted:
             cases = counted(count(self._search.done_earlier), "case")
-            folder = terminal.relative_path(self._result.file(self._search.runner.runs).parent)
-            yield f"no case ran now: this is the stored result of {cases}; to search again, delete {folder}"
+            yield f"no case ran now: this is the stored result of {cases}; to search again, leave out --resume"
             yield from self._result.describe_ignored()
             yield self._covered()
             return
@@ -363,7 +362,7 @@ def _table_of_rounds(rows: list[RoundRow]) -> Iterator[str]:
 def _footer(coverage: Coverage) -> Iterator[str]:
     hits = [f"{fault} {coverage.hit[fault]} of {executed}" for fault, executed in coverage.injected.most_common()]
     if hits:
-        yield f"faults that hit: {', '.join(hits)}"
+        yield f"faults that took effect: {', '.join(hits)}"
     outage_s, outage_round = coverage.longest_outage
     if outage_round:
         yield f"longest outage of a healthy majority: {outage_s:.1f} s, in {outage_round}"
