@@ -105,7 +105,7 @@ TRIGGERS = [
 
 
 def _inject(cluster: str, fault: AnyFault) -> dict[str, Any]:
-    """Inject a fault, or arm it with the command's `TRIGGERS` option. Print that, and return the cluster's response."""
+    """Inject a fault, or arm it for --before, --after or --on-log. Print a confirmation, and return the response."""
     fault = msgspec.structs.replace(fault, on=click.get_current_context().meta.get("trigger"))
     response = send_command(cluster, "inject", fault=msgspec.to_builtins(fault))
     targets = response["targets"]

@@ -15,7 +15,7 @@ from faults.host import host
 from faults.phrases import listed
 
 SCHEMA_FILE = "system-config.schema.json"
-"""All system configs in a folder share it."""
+"""The JSON Schema for editors, which all system configs in a folder share."""
 NAME = re.compile(r"[A-Za-z][A-Za-z0-9_-]*")
 """A name that is valid in the names of Python files, and needs no quotes in a template."""
 

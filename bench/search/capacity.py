@@ -9,13 +9,13 @@ import psutil
 from faults.host import host
 
 MAX_PER_CORE = 4
-"""The most clusters for each core. A search begins with one, and adds more because they mostly wait for timeouts."""
+"""The limit of clusters per core. A search begins with one, and adds more, as clusters mostly wait for timeouts."""
 WINDOW_S = 5.0
 """The time between two measurements of the load."""
 IDLE = 0.7
 """The CPU utilization below which a cluster is added."""
 BUSY = 0.93
-"""The CPU utilization above which a cluster beyond one for each core is dropped."""
+"""The CPU utilization above which a search drops a cluster, if it runs more than one per core."""
 OVERLOADED = 1.4
 """The `busy_share` above which any cluster but the last is dropped. That is a load average of 3.5 per core."""
 MAX_LOAD_PER_CORE = 2.5

@@ -22,7 +22,7 @@ class CaseResult:
     result: CheckResult
     """The check result that explains the verdict."""
     other_violations: tuple[CheckResult, ...] = ()
-    """The first violation of each further signature."""
+    """The run's first violation with each other failure signature."""
     is_shrunk: bool = False
     run: Run | None = None
     """None for a failure that an earlier command has stored, or whose case did not end."""
@@ -31,7 +31,7 @@ class CaseResult:
     files: Mapping[str, bytes] = field(default_factory=dict)
     """The files of `run` by relative path, when a remote worker sends them."""
     attempt: str = ""
-    """The `CaseEvent.attempt` of its events."""
+    """The ID that matches this result to its `CaseEvent`s, as Dask may run a seed twice. Empty without Dask."""
 
     @classmethod
     def of(cls, case: Case, run: Run) -> CaseResult:
@@ -77,7 +77,7 @@ class CaseResult:
         return str(signature(self.result))
 
     def with_ignored(self, ignored: Collection[str]) -> CaseResult:
-        """Return a copy that lists the run's distinct violations, given the `ignored` failure signatures.
+        """Return a copy in which the failure signatures from --ignore hide no other violation of the run.
 
         Normally only the first INVALID result is listed. If it is ignored, it stays, and the next one is listed too.
         """
@@ -109,5 +109,5 @@ class CaseResult:
 
     @property
     def wanted(self) -> StoredViolation:
-        """The violation that replays of this failure must reproduce."""
+        """This result's violation in the form that a case stores, and that a replay must reproduce."""
         return stored_violation(self.result, self.run.coverage if self.run else Coverage(), self.ignored)

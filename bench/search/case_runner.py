@@ -30,7 +30,7 @@ from faults.processes.managed import launch
 from faults.processes.signals import interrupting
 
 UNCHANGED_ATTEMPTS = 2
-"""After this many attempts to reproduce a failure, the further ones repeat the case's rounds."""
+"""The attempts to reproduce a failure that run its case unchanged. Later attempts repeat the case's rounds."""
 MAX_REPEAT = 100
 
 
@@ -45,14 +45,14 @@ class CaseRunner:
     keep_all: bool = False
     """Whether to keep the runs of cases that pass."""
     round_file: Path | None = None
-    """The user's own rounds."""
+    """The Python file that defines the user's own rounds, if any."""
     search: SearchContext | None = None
     """The search that the cases belong to. Without it, a case runs all its rounds."""
     recovery: RecoveryMode = RecoveryMode.QUICK
     wanted: StoredViolation | None = None
     """The violation at which a run stops, if its case stores none."""
     explain: Callable[[str], None] | None = None
-    """Callback that receives the explanation of any other violation once it is certain. A search uses events."""
+    """Called mid-run with the explanation of a proven violation other than `wanted`. Unused in a search."""
 
     def record(self, case: Case, on_failure: OnFailure | None = None) -> Run:
         """Run the case in this process, and store its run whatever the verdict. For `on_failure`, see `open_run`."""

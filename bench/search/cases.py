@@ -44,7 +44,6 @@ class SearchSpace(NamedTuple):
     """Capabilities that cases must not require (`bench.core.capabilities`)."""
     system: SystemSpec = DEFAULT_SYSTEM
     timeout_scale: float = 1.0
-    """The factor for deadlines."""
     disk: DiskModel | None = None
     left_out: frozenset[str] = frozenset()
     """The faults that the user has excluded."""
@@ -60,10 +59,10 @@ class SearchSpace(NamedTuple):
         self, names: Sequence[str], known: Mapping[str, Round], faults: Sequence[str], nodes: int | None
     ) -> SearchSpace:
         """Return a copy with the `known` rounds that --rounds (`names`) and --faults select, as `with_rounds` does."""
-        promised = [*faults, *CHECKSUM_ROUNDS] if self.system.definition.checksummed_files else faults
+        opted_in = [*faults, *CHECKSUM_ROUNDS] if self.system.definition.checksummed_files else faults
         excluded = [name for name in MODIFIERS if f"-{name}" in names]
         round_names = [name for name in names if not (name.startswith("-") and name[1:] in excluded)]
-        return self.with_rounds(select_rounds(round_names, known, promised), nodes, excluded, round_names)
+        return self.with_rounds(select_rounds(round_names, known, opted_in), nodes, excluded, round_names)
 
     def with_rounds(
         self,
@@ -173,7 +172,7 @@ class SearchSpace(NamedTuple):
 
 
 def _with_one_start(seed: int, rounds: Sequence[RoundSpec]) -> list[RoundSpec]:
-    """Return the rounds with at most one startup round left. The seed decides which, if any."""
+    """Drop the rounds that act during the cluster's startup, except at most one, which the seed selects."""
     starts = [spec for spec in rounds if spec.place == "start"]
     others = [spec for spec in rounds if spec.place != "start"]
     turn, position = divmod(seed, START_ROUND_EVERY)

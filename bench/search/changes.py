@@ -24,15 +24,15 @@ FEATURES = {
     "terms": "two leaders in one term",
     "after_file_syscalls": "kills right after a file syscall",
 }
-"""Further capabilities, each with what is skipped without it."""
+"""Optional capabilities of a system, each with the behaviour that a search cannot test without it."""
 FEATURE_WEIGHT = 4
 """The weight of something that every round would test, such as another request. Rounds weigh from 1 to 8."""
 MAX_NAMED = 2
-"""The most faults that `Change.benefit` names. It counts a longer list."""
+"""`Change.benefit` names up to this many faults, and otherwise gives only their number."""
 MIN_FAILOVERS = 3
-"""The median of three ignores one split vote."""
+"""The failovers needed for advice on the election timeout. The median of three ignores one split vote."""
 SLOW_FAILOVER_S = 2.5
-"""With an election timeout of 0.5 s, a failover of hashicorp/raft takes about 1.5 s."""
+"""A longer median failover prompts advice. With an election timeout of 0.5 s, hashicorp/raft takes about 1.5 s."""
 
 
 class Skipped(NamedTuple):

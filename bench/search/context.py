@@ -1,4 +1,4 @@
-"""The link between a search and one of its running cases, and the search's policy within a case."""
+"""The state and events that a search shares with a running case, and the rules for when that case ends."""
 
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -41,7 +41,7 @@ class CaseEvent(NamedTuple):
     seconds: float | None = None
     """The duration of a finished round, or None if this event marks the start of the activity."""
     pair: str = ""
-    """The round with its modifier, if it has one. Only the event of its start has this."""
+    """The `PlannedRound.pair` of a starting round that has a modifier (an extra fault or load). Otherwise empty."""
     violation: CheckResult | None = None
     """A violation that the case has just proven."""
     rounds: tuple[RoundEnded, ...] = ()
@@ -93,7 +93,7 @@ class SearchContext:
     """The queue that all cases on this machine append to. They also read it, so that they run different rounds."""
     position: int = 0
     earlier: Executions = field(default_factory=dict)
-    """The runs before `position` in the queue, and those before --resume."""
+    """The run counts and durations of the rounds in `events[:position]`, and from before --resume."""
     found: frozenset[str] = frozenset()
     """The failure signatures reported before `position`."""
     ignored: tuple[str, ...] = ()
@@ -105,7 +105,7 @@ class SearchContext:
         self.events.append(CaseEvent(seed, f"no round ({why})"))
 
     def report_if_new(self, seed: int, found: CheckResult, evidence: Evidence) -> bool:
-        """Report a proven violation unless the search has its signature or may ignore it. Return whether it did."""
+        """Send a proven violation to the search and return True, unless its signature is known or may be ignored."""
         name = str(found.signature)
         # The recovery phase may rename an anomaly.
         may_be_ignored = found.anomaly and any(other.startswith(tuple(Anomaly)) for other in self.ignored)
@@ -119,7 +119,7 @@ class SearchContext:
         return name in self.found or any(event.signature == name for event in self.events[self.position :])
 
     def has_other_case(self, seed: int) -> bool:
-        """Return whether any case other than `seed`'s has started an activity here since this context was made."""
+        """Return whether another case on this machine has begun a round or phase since `seed`'s was submitted."""
         return any(event.seed != seed and event.seconds is None for event in self.events[self.position :])
 
     def executions(self) -> Executions:

@@ -41,7 +41,7 @@ PENALTY_S = 5.0
 On two cores, it delays the family by about four minutes. The family still runs again, as one bug can hide another.
 """
 MAX_UNKNOWN_AT_START = 10
-"""After this many cases without any verdict, the cause is the setup and not bad luck."""
+"""A search gives up if it begins with this many ERROR or UNKNOWN cases, because its setup must be wrong."""
 
 
 class Search:
@@ -85,7 +85,7 @@ class Search:
         self.proven: dict[str, CaseEvent] = {}
         """The violations that running cases have reported, by failure signature. Their results come later."""
         self.explanations: list[str] = []
-        """The explanations of those violations, until the command has printed them."""
+        """The explanations of `proven` violations that the command has not printed yet."""
         self._attempts = defaultdict[tuple[int, str], CaseAttempt](CaseAttempt)
         """The attempts by their seed and ID."""
         self.replay_commands: dict[str, str] = {}
@@ -107,7 +107,7 @@ class Search:
 
     @property
     def found(self) -> set[str]:
-        """The failure signatures so far. An INVALID keeps its first signature, even if the final reads change it."""
+        """The failure signatures found so far. An INVALID reported mid-run counts once, under its first signature."""
         announced = {event.seed for event in self.proven.values() if event.verdict == Verdict.INVALID}
         found = set(self.proven)
         for signature in self.result.signatures:
@@ -254,7 +254,7 @@ class Search:
         return RemoteRunner(runner, self._bundle, self.space.without, workers.dask_topic, own_rounds)
 
     def stored_failure(self, signature: str) -> CaseResult | None:
-        """Return this command's failed result with the smallest case for this failure signature, or None."""
+        """Return the smallest failure with this signature, or None. Failures from before --resume do not count."""
         matching = [failure for failure in self.totals.failed if failure.signature == signature]
         return min(matching, key=lambda failure: size(failure.case), default=None)
 

@@ -23,11 +23,11 @@ NEW_FAULT_WEIGHT = 6
 NEW_FAMILY_WEIGHT = 4
 """The minimum weights of a round with an untried kind of fault or request, and of an untried family."""
 EARLY_RUNS = 2
-"""The most runs of a round while another family has had none."""
+"""A round runs at most this often until every family (a round with all its variants) has run once."""
 JITTER = 0.5
 """The random increase of a round's cost, as a fraction, so that different seeds give different orders."""
 MIN_NODES = 3
-"""A smaller cluster has no node to spare for a modifier."""
+"""The smallest cluster whose rounds get modifiers. A smaller one has no node to spare for an extra fault."""
 PLAIN_SHARE = 0.25
 """The fraction of runs without a modifier. A modifier can prevent the race that a round targets."""
 

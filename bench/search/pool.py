@@ -38,7 +38,7 @@ class WorkerPool:
     events: list[CaseEvent] = field(default_factory=list)
     """The queue of the live cases' events. It only grows, because the search and the cases all read it."""
     dask_topic: str | None = None
-    """The topic under which Dask's workers send their events to that queue."""
+    """The topic under which Dask's workers publish `events`, or None for local workers."""
 
     def map(
         self,

@@ -1,4 +1,4 @@
-"""The progress of one command's search: of its running cases, and of those that have ended."""
+"""The progress of a search's running and finished cases, since `explore` was started or resumed."""
 
 import time
 from collections import Counter
@@ -70,7 +70,7 @@ class CaseAttempt:
 
     @property
     def lost_violations(self) -> list[CaseEvent]:
-        """The events with a proven violation that the attempt's result lacks. Empty if the attempt passed.
+        """The violations proven mid-run that are missing from the final result. Empty if the attempt passed.
 
         The final checks can rename a violation, so a final violation that is at least as severe counts as the same.
         """
@@ -98,7 +98,7 @@ class CaseAttempt:
 
 
 class Totals:
-    """The seeds and results of one command, without those from before --resume."""
+    """The seeds and results of one invocation of `explore`, without those from before --resume."""
 
     def __init__(self) -> None:
         self.submitted: Ranges = ()

@@ -59,7 +59,7 @@ class ReplayKind(Enum):
 
 
 def systems_to_replay(source: str, chosen: SystemSpec | None, *, keep: bool) -> list[SystemSpec | None]:
-    """Return ``[chosen]`` or, if that is None and `source` names a third-party bug, its affected and fixed version.
+    """Return the systems for a replay: --system (`chosen`), or else a third-party bug's affected and fixed version.
 
     With `keep`, the fixed version is left out. None stands for the case's own system.
     """

@@ -71,9 +71,9 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     faults_hit: frozenset[str] = frozenset()
     """The kinds of faults that took effect in finished cases."""
     preconditions_met: frozenset[str] = frozenset()
-    """The rounds that have met their precondition in those cases."""
+    """The rounds that have met their precondition in finished cases."""
     rounds_run: dict[str, tuple[int, float]] = {}
-    """The number of runs and the seconds of each round in those cases. A resumed search goes on from there."""
+    """(Run count, total seconds) of each round in finished cases. After --resume, the least run rounds come first."""
 
     def __post_init__(self) -> None:
         ranges: tuple[Ranges, ...] = (self.seeds, self.done, self.unknown, self.violated)
@@ -130,7 +130,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 
     @property
     def continuation_advice(self) -> str:
-        """The advice for a longer search, with options to add to its command."""
+        """The advice for a longer search, such as "continue with --resume --for 10m"."""
         limit = f"--for {self._minutes_for_the_rest()}m"
         if difference(self.seeds, self.done):
             return f"continue with --resume {limit}"
@@ -172,7 +172,6 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     # Updates
 
     def add(self, result: CaseResult) -> None:
-        """Add the result of a seed's case."""
         seed = ranges_of([result.case.seed])
         if result.error and not self.error:
             self.error = f"in the case of seed {result.case.seed}: {result.error.reason}"

@@ -16,7 +16,7 @@ from faults.kinds import KINDS
 FAULT_NAMES = (*KINDS, *OPERATOR_ACTIONS)
 """The names for --faults: the kinds of faults, and the operators' requests."""
 CHECKSUM_ROUNDS = ["damaged_file[flip]", "damaged_file[zero]"]
-"""The damage that checksums promise to detect. A truncated log looks like a shorter one."""
+"""The rounds whose file damage checksums must detect. They omit truncation, which looks like a shorter log."""
 
 
 class RoundSpec(NamedTuple):
@@ -34,7 +34,7 @@ class RoundSpec(NamedTuple):
 
 
 def faults_left_out(names: Sequence[str]) -> frozenset[str]:
-    """Return the faults that the --faults `names` exclude: each "-name", and all unlisted ones if any is selected.
+    """Return the faults that --faults excludes: ["-cut"] excludes cut, and ["cut"] excludes all other faults.
 
     Raises UserError for a fault that is unknown or that real processes lack, and if none is left.
     """
@@ -61,16 +61,16 @@ def faults_of(rounds: Iterable[Round | RoundSpec]) -> list[str]:
     return [name for name in FAULT_NAMES if name in needs and name not in NOT_LIVE]
 
 
-def select_rounds(names: Sequence[str], known: Mapping[str, Round], promised: Collection[str] = ()) -> list[Round]:
+def select_rounds(names: Sequence[str], known: Mapping[str, Round], opted_in: Collection[str] = ()) -> list[Round]:
     """Return the `known` rounds that `names` select by name, family or glob. A leading minus excludes.
 
-    If `names` select none, return all but those of weight 0, which need their name or one of their faults to be in
-    `promised`. Raises UserError for a name that matches no round.
+    The default is all rounds. An opt-in round (weight 0) is then included only if its name or one of its faults is in
+    `opted_in`. Raises UserError for a name that matches no round.
     """
     wanted = _matching([name for name in names if not name.startswith("-")], known)
     excluded = _matching([name.removeprefix("-") for name in names if name.startswith("-")], known)
     if not wanted:
-        wanted = {name for name, round_ in known.items() if round_.weight or set(promised) & {name, *round_.needs}}
+        wanted = {name for name, round_ in known.items() if round_.weight or set(opted_in) & {name, *round_.needs}}
     return [round_ for name, round_ in known.items() if name in wanted - excluded]
 
 

@@ -29,12 +29,12 @@ from faults.kinds import Stop
 ROUNDS_PER_ATTEMPT = 6
 """A smaller case must fail within about this many rounds."""
 RARE_FAILURE_FACTOR = 4
-"""The repetition factor for the most suspect round, if no subset of the rounds fails that soon."""
+"""The factor on `ROUNDS_PER_ATTEMPT` for the most suspect round, in case its failure is rare."""
 LOAD_ALONE = (PlannedRound("contention"),)
 SMALL_LOAD = LoadSize(writers=3, value_bytes=0)
 USUAL_NODES = 3
 MANY_STEPS = 12
-"""With more steps, leaving out one at a time takes too long."""
+"""A case with more steps is first cut to a prefix, because leaving out one step at a time takes too long."""
 LONG_WAIT_S = 4.0
 """Shrinking tries to halve waits of at least this duration."""
 

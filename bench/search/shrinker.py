@@ -35,7 +35,7 @@ QUICK_S = 50.0
 RATE_ATTEMPTS = 6
 """The number of replays that measure how often a case fails."""
 CERTAIN_ATTEMPTS = 4
-"""If this many replays all fail, the remaining ones would not shorten the test."""
+"""Measuring the failure rate stops once this many replays have all failed. More would not shorten the test."""
 RELIABLE = 0.5
 """The share of its replays in which a smaller case must fail."""
 

@@ -52,9 +52,9 @@ class RoundRow(NamedTuple):
     sources: str
     """The public bugs that the round is modelled on. It may miss them."""
     shows: tuple[str, ...]
-    """The entries of `list --bugs` whose case is this round alone."""
+    """The known third-party bugs (`list --bugs`) that this round alone reproduces."""
     has_stand_in: bool
-    """Whether a random node stood in for the leader."""
+    """Whether the round targeted a random node, because the system config cannot identify the leader."""
 
     @property
     def remark(self) -> str:

@@ -24,7 +24,6 @@ from faults.kinds import Kill, Pause
 from faults.links import Mode
 
 WARM_UP_WRITES = 50
-"""The number of writes before a measurement begins."""
 DEADLINE_S = 60.0
 """The longest start or failover that is measured."""
 PROBES = 8
@@ -131,7 +130,7 @@ def _new_cluster(system: SystemSpec, profile: str) -> Iterator[LiveCluster]:
 
 
 def _lose_leader(cluster: LiveCluster, fault: InjectOnLeader) -> list[float]:
-    """Fail the leader under load until another node acknowledges a write. Return the sorted ack times around that."""
+    """Fail the leader under load until another node acknowledges a write. Return the ack times across the outage."""
     cluster.wait_until_converged()
     with closing(_leader_writes(cluster, PROBES)) as warm_up:
         latency_s = statistics.median(op.completed_s - op.invoked_s for op in itertools.islice(warm_up, PROBES))

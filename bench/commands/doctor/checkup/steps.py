@@ -36,7 +36,7 @@ from faults.phrases import counted, listed
 
 REQUIRED = Requirements(name="doctor", nodes=3)
 LOAD_WRITES = 30
-"""Enough for the load to send each kind of request several times."""
+"""The writes that the checkup's workload must complete: enough to send each kind of request several times."""
 MAX_LOG_CHARS = 200
 KEEP_DATA = 'make `command` keep all data of a node in {data}, if necessary with working_folder = "{data}"'
 JOIN = "add an `init` action that joins them, or give each node its peers in `command`"
@@ -44,7 +44,7 @@ REPLAY_ATTEMPTS = 3
 
 
 class Replay(NamedTuple):
-    """The attempts to reproduce a violation with a case of the checkup's writes and restarts."""
+    """The result of repeating `doctor`'s writes and restarts on new clusters, to reproduce a violation."""
 
     run: Run
     """The last attempt, which stores the case."""
