@@ -25,7 +25,7 @@ from bench.checkers.symptoms import Outage
 from bench.checkers.traces.leaderships import Leadership, leaderships
 from bench.checkers.waivers import waive
 from bench.core.analysis.backoff import backoff_periods
-from bench.core.analysis.periods import Period, awake_between, cluster_fault_periods, down_periods
+from bench.core.analysis.periods import Period, awake_between, cluster_fault_periods, down_periods, fault_periods
 from bench.core.analysis.views import have_ignored_partition
 from bench.core.capabilities import NOT_LIVE
 from bench.core.case import Settings
@@ -340,8 +340,10 @@ def _explained(outage: Outage, evidence: Evidence) -> CheckResult:
         result = replace(result, notes=("it ended only after a fault was healed",))
         if not isinstance(healed[0].fault, SlowDisk):  # Many systems wait for a disk by design.
             return result  # The cluster may never have recovered, and a limit would only be the length of that fault.
+    elif any(due_s < period.since_s < ended_s for period in fault_periods(evidence.timeline)):
+        result = replace(result, notes=("it ended only after a further fault had begun",))
     else:
-        advice = "the outage ended without a heal; raise --timeout-scale only if the system is meant to be that slow"
+        advice = "the outage ended by itself; raise --timeout-scale only if the system is meant to be that slow"
         result = replace(result, advice=(advice,))
     limit_s = LIMIT_STEP_S * math.ceil(LIMIT_MARGIN * outage.lasted_s / LIMIT_STEP_S)
     return with_suggestion(result, evidence, Expected(outage=limit_s, fault=causes[0].kind if causes else ""))

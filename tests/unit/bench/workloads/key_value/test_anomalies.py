@@ -230,6 +230,14 @@ def test_an_outage_that_only_a_heal_has_ended_suggests_no_entry() -> None:
     assert not result.advice
 
 
+def test_an_outage_that_ends_after_a_further_fault_is_not_blamed_on_a_slow_system() -> None:
+    history = (OLD, *(at(tick / 2, Put("k", "x"), NOT_KNOWN, node=f"n{tick % 2 + 1}") for tick in range(20, 60)), NEW)
+    timeline = *(Started(0, f"n{number}") for number in (1, 2, 3)), *active(Pause("n3"), 28, 39), ScenarioEnded(40)
+    (result,) = healthy_majority_is_available(Evidence(history, {}, timeline))
+    assert "it ended only after a further fault had begun" in result.notes
+    assert not any("--timeout-scale" in line for line in result.advice)
+
+
 @pytest.mark.parametrize(("latency_ms", "is_noted"), [(100, False), (5000, True)])
 def test_a_note_says_that_a_slow_fsync_can_outlast_its_fault(latency_ms: int, is_noted: bool) -> None:
     (result,) = results_of(STALE, *active(SlowDisk("n2", latency_ms), 27, 28))
