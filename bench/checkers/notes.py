@@ -256,7 +256,7 @@ def _recent_fault_notes(result: CheckResult, evidence: Evidence, since_s: float,
                 notes[note] = note
         elif not isinstance(period.fault, Stop):
             gap = f"{gap_s:.1f} s" if round(gap_s, 1) else "just"
-            note = f"{state} until {gap} before"
+            note = f"{state} until {gap} before the failure"
             if gap_s < period.delay_s:
                 note += ", so a call or message may still have been waiting"
             notes.setdefault(period.kind, note)

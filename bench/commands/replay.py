@@ -102,7 +102,7 @@ def _refuse_conflicts(options: ReplayOptions) -> None:
         refuse("conflicts with --keep, which is interactive; leave it out", "--jobs", "--json", "--ignore")
         refuse("conflicts with --keep, which stops at the failure; leave it out", "--diagnose")
     elif (options.attempts or 1) == 1:
-        refuse("is for several runs; add --attempts", "--jobs")
+        refuse("needs --attempts N; add that, or leave it out", "--jobs")
 
 
 def _refuse_unused(kind: ReplayKind) -> None:

@@ -295,7 +295,7 @@ def _print_configuration(run_folder: Path, address: str, out: Console) -> None:
         heartbeat, election, lease, commit = map(format_duration, (*node.timings, node.commit_timeout_s))
         print_lines(out, f"timeouts: heartbeat {heartbeat}, election {election}, leader lease {lease}, commit {commit}")
     if manifest.system.definition.why_unsupported("prometheus") is None:
-        print_lines(out, f"metrics: http://{address}/metrics (at each node's address, not on port 8080)")
+        print_lines(out, f"metrics: http://{address}/metrics (at each node's address, not on Konsul's port 8080)")
 
 
 def _watch(cluster: LiveCluster, commands: Commands, stop_requests: StopRequests, out: Console) -> str:

@@ -110,7 +110,7 @@ def _first(lines: list[str], limit: int, indent: str = "") -> list[str]:
     if len(lines) <= limit:
         return lines
     kept = lines[: limit - 1]
-    return [*kept, f"{indent}... {len(lines) - len(kept)} more in the report"]
+    return [*kept, f"{indent}... {len(lines) - len(kept)} more lines in the report"]
 
 
 def _case(view: RunView, result: CheckResult, *, is_uncut: bool) -> list[str]:
@@ -127,7 +127,7 @@ def _case(view: RunView, result: CheckResult, *, is_uncut: bool) -> list[str]:
 def _paths(view: RunView, replay: str) -> list[str]:
     lines = [f"report: {terminal.relative_path(view.run.report)}"]
     if view.run.manifest.digest:
-        lines.insert(0, f"digest: {view.run.manifest.digest}")
+        lines.insert(0, f"digest: {view.run.manifest.digest} (a hash of all events, equal on every replay)")
     if view.run.manifest.has_stack_hooks:
         lines.insert(0, hook_files.NOTE)
     if any(result.rule == STOPPED for result in view.results):

@@ -8,7 +8,7 @@ from bench.core.evidence import Evidence
 from bench.core.timeline import DumpReason, Stack, StacksDumped
 from bench.core.verdict import CheckResult, Verdict
 from bench.systems.stacks.threads import OWN_FRAMES
-from faults.phrases import listed
+from faults.phrases import counted, listed
 
 MAX_STACKS = 5
 """The stacks that fit on a screen beside a result."""
@@ -31,7 +31,7 @@ def stuck_nodes(
         if dumps := _dumps_of(result, evidence):
             heading = f"threads at {dumps[0].at_s:.4f} that a healthy node does not have"
             if all(dumped.dump_reason is not DumpReason.HEALTH for dumped in evidence.records(StacksDumped)):
-                heading = f"threads at {dumps[0].at_s:.4f}, with no healthy node to compare"
+                heading = f"threads at {dumps[0].at_s:.4f}, including harmless ones"
             if dumps[0].file:
                 heading += f" (all are in files such as {dumps[0].file})"
             return {heading: stack_lines(dumps, evidence.records(StacksDumped), limit)}
@@ -145,7 +145,7 @@ def _by_relevance(counts: dict[Place, dict[str, int]]) -> list[Place]:
 
 def _describe(place: Place, counts: dict[str, int]) -> list[str]:
     (innermost, *callers), inside = place
-    nodes = ", ".join(f"{count} on {node}" for node, count in counts.items())
+    nodes = ", ".join(f"{counted(count, 'thread')} on {node}" for node, count in counts.items())
     lines = [f"{nodes}: {innermost}{f', in {inside}' if inside else ''}"]
     if callers:
         lines.append(f"    from {' < '.join(callers)}")

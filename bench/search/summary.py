@@ -31,7 +31,7 @@ from bench.workloads import supported_workloads
 from faults.phrases import counted
 
 NOT_CHOSEN = "not chosen; see --rounds and --nodes"
-CHOOSE_ALL = "search without --rounds and --nodes"
+CHOOSE_ALL = "search all rounds and cluster sizes (no --rounds, no --nodes)"
 STAND_IN = "a random node stood in for the leader"
 CHECKSUMS = 'if the system detects damaged files, add checksummed_files = "*" to the system config'
 

@@ -61,7 +61,8 @@ def await_formed(
             raise WaitTimeoutError(f"{problem}; {mistake}") from None
         if hint := backend.links.startup_hint():
             problem += f"; {hint}"
-        raise WaitTimeoutError(f"{problem}; see {log}, or raise --timeout-scale") from None
+        advice = f"see {log} for the nodes' errors, or raise --timeout-scale if they are only slow"
+        raise WaitTimeoutError(f"{problem}; {advice}") from None
 
 
 class LiveDeferredStart(DeferredStart):

@@ -209,7 +209,7 @@ def no_entry_from_future_term(state: TracedNode, record: TraceRecord, cluster: C
 def leader_commits_current_term(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     """A leader commits only entries of its own term by counting replicas."""
     from_other_term = state.leads and record["entry_term"] != record["term"]
-    return "it is the leader, and the entry is from another term" if from_other_term else ""
+    return "that entry is from an earlier term, so counting its replicas is unsafe" if from_other_term else ""
 
 
 @rule("Figure 2, AppendEntries step 5", DIVERGENCE)

@@ -98,7 +98,7 @@ EVENTS: Mapping[str, EventFormat] = {
     "diverged": EventFormat("had applied a different log up to entry {index} than {nodes}", EventKind.DIVERGED),
 }
 """The events of the nodes' traces."""
-LEASE_EXPIRED = "lost its leader lease, which expired (it stepped down once it noticed, in term {term})"
+LEASE_EXPIRED = "let its leader lease expire (it stepped down only later, in term {term})"
 CLAUSES: Mapping[str, str] = {
     "cause": " ({cause})",
     "by": " because of {by}",

@@ -83,8 +83,9 @@ def no_node_has_role(role: str, nodes: Sequence[str], blockers: ElectionBlockers
     problem = f"there is no {role} right now"
     if causes := describe_blockers(blockers):
         problem += f": {causes}"
-    commands = [command for field, command in HEAL_COMMANDS.items() if getattr(blockers, field)] or ["try again"]
-    return f"{problem}; {listed(commands, 'or')}, or name one of {', '.join(nodes)}"
+    commands = [f"`{command}`" for field, command in HEAL_COMMANDS.items() if getattr(blockers, field)]
+    advice = f"use {listed(commands, 'or')}" if commands else "try again"
+    return f"{problem}; {advice}, or name one of {', '.join(nodes)}"
 
 
 def describe_blockers(blockers: ElectionBlockers) -> str:

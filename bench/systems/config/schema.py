@@ -595,7 +595,7 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
                 if name not in valid:
                     suggestions = get_close_matches(field, valid) or names
                     choices = ", ".join(f"{{{suggestion}}}" for suggestion in suggestions)
-                    yield location, f"there is no field {{{field}}}; try {choices}, or double the braces"
+                    yield location, f"there is no field {{{field}}}; try {choices}, or double literal braces"
         all_fields = [*self._node_fields(), *LISTS]
         for table in ("options", "ports"):
             for name in getattr(self, table):

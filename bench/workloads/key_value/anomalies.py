@@ -240,7 +240,7 @@ class _MissedWrite:
         if self._missed.value is None:
             acknowledged = "its deletion"
         elif self._read.value is None:
-            acknowledged = "one"
+            acknowledged = "a write to it"
         else:
             acknowledged = "a newer one"
         gap = _duration(op.invoked_s - write.completed_s)

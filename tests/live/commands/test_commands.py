@@ -195,7 +195,7 @@ def test_missing_leader_error_lists_paused_nodes_and_resume_resumes_all(up: Term
     assert [up.run("pause", node).returncode for node in (first, second)] == [0, 0]
     wait_until(lambda: up.status()["leader"] is None, f"{leader} has stepped down")
     message = up.run("isolate", "leader").stderr
-    assert message.startswith(f"bench: there is no leader right now: {first} and {second} are paused; resume, or name")
+    assert message.startswith(f"bench: there is no leader right now: {first} and {second} are paused; use `resume`, or")
     assert up.run("resume").stdout == f"{first} is resumed\n{second} is resumed\n"
     assert {row["state"] for row in up.status()["nodes"]} == {"running"}
 

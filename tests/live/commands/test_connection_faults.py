@@ -37,7 +37,7 @@ def test_strand_silences_an_open_connection_and_reset_ends_it(terminal: Terminal
     n1 = start_messengers(terminal)
     with Session(n1, "bulk") as old:
         old.call("first")
-        assert bench(terminal, "strand n1 n2") == "stranded: n1->n2, n2->n1"
+        assert bench(terminal, "strand n1 n2").startswith("stranded: n1->n2, n2->n1\n")
         old.request("late")
         assert old.is_silent()
         assert call(n1, "new", "bulk") == "first new"

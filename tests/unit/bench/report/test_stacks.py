@@ -23,28 +23,28 @@ def lines(result: CheckResult, *dumps: StacksDumped) -> list[str]:
 
 def test_equal_stacks_are_counted_by_node_and_the_usual_ones_are_left_out() -> None:
     assert lines(OUTAGE, stuck(30, "n1", IDLE, WAITING), stuck(30, "n2", IDLE, WAITING)) == [
-        "40 on n1, 40 on n2: put (kv.go:5), in sync.Lock",
+        "40 threads on n1, 40 threads on n2: put (kv.go:5), in sync.Lock",
         "from handle (http.go:7)",
     ]
 
 
 def test_a_crowd_at_a_usual_place_is_shown() -> None:
     assert lines(OUTAGE, stuck(30, "n1", Stack(IDLE.frames, IDLE.inside, 9))) == [
-        "9 on n1: serve (main.go:9), in net.Accept"
+        "9 threads on n1: serve (main.go:9), in net.Accept"
     ]
 
 
 def test_the_holder_of_a_lock_is_not_crowded_out_by_those_that_wait() -> None:
     waiting = [Stack(("put (kv.go:5)", f"caller{number}"), "sync.Lock", 9) for number in range(9)]
     holder = Stack(("dial (peer.go:3)",), "net.Dial", 1)
-    assert "1 on n1: dial (peer.go:3), in net.Dial" in lines(OUTAGE, stuck(30, "n1", *waiting, holder))
+    assert "1 thread on n1: dial (peer.go:3), in net.Dial" in lines(OUTAGE, stuck(30, "n1", *waiting, holder))
 
 
 def test_a_single_thread_that_all_nodes_share_comes_before_the_smaller_crowds() -> None:
     crowds = [Stack((f"wait{number} (kv.go:5)",), "sync.Lock", 9) for number in range(9)]
     cause = Stack(("stop (loop.go:3)",), "chanrecv", 1)
     shown = lines(OUTAGE, stuck(30, "n1", *crowds, cause), stuck(30, "n2", cause))
-    assert shown[1] == "1 on n1, 1 on n2: stop (loop.go:3), in chanrecv"
+    assert shown[1] == "1 thread on n1, 1 thread on n2: stop (loop.go:3), in chanrecv"
 
 
 def test_a_thread_that_has_died_on_one_node_is_named() -> None:
@@ -57,7 +57,7 @@ def test_the_stacks_of_another_outage_are_not_shown() -> None:
 
 def test_a_stop_that_hung_has_the_stacks_of_its_node() -> None:
     hang = CheckResult("no_node_crashes", Verdict.CRASH, "n2 hung", 30, nodes=("n2",))
-    assert lines(hang, stuck(29.9, "n2", WAITING, dump_reason=DumpReason.STOP))[0].startswith("40 on n2: put")
+    assert lines(hang, stuck(29.9, "n2", WAITING, dump_reason=DumpReason.STOP))[0].startswith("40 threads on n2: put")
 
 
 def test_a_dump_that_failed_says_why() -> None:
@@ -97,4 +97,4 @@ def test_a_node_is_compared_with_the_healthy_nodes_of_other_roles() -> None:
 
 def test_threads_that_are_still_stuck_after_the_recovery_hide_no_crowd() -> None:
     recovered = stuck(40, "n1", IDLE, Stack(WAITING.frames, WAITING.inside, 20), dump_reason=DumpReason.HEALTH)
-    assert lines(OUTAGE, stuck(30, "n1", IDLE, WAITING), recovered)[0].startswith("40 on n1")
+    assert lines(OUTAGE, stuck(30, "n1", IDLE, WAITING), recovered)[0].startswith("40 threads on n1")

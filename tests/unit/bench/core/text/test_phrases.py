@@ -44,12 +44,12 @@ def test_blockers_are_grouped_and_each_pair_appears_once(blockers: ElectionBlock
         (ElectionBlockers(), "there is no follower right now; try again, or name one of n1, n2"),
         (
             ElectionBlockers(paused=["n1"]),
-            "there is no follower right now: n1 is paused; resume, or name one of n1, n2",
+            "there is no follower right now: n1 is paused; use `resume`, or name one of n1, n2",
         ),
         (
             ElectionBlockers(["n1"], ["n2"], [Link("n1", "n2")]),
             "there is no follower right now: n1 is paused and cut off from n2, n2 is down; "
-            "resume, restart or heal, or name one of n1, n2",
+            "use `resume`, `restart` or `heal`, or name one of n1, n2",
         ),
     ],
 )
@@ -72,7 +72,7 @@ def test_missing_leader_error_lists_active_faults() -> None:
         message = str(raised.value)
         dead = " and ".join(sorted([leader, second]))
         assert all(part in message for part in (f"{dead} are down", f"{first} is paused")), message
-        assert f"{third} is cut off from {fourth}; resume, restart or heal, or name one of n1, n2" in message
+        assert f"{third} is cut off from {fourth}; use `resume`, `restart` or `heal`, or name one of n1, n2" in message
 
 
 @pytest.mark.parametrize(

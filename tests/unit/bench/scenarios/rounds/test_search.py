@@ -106,7 +106,7 @@ def test_a_search_with_a_finding_explains_it_at_once_and_ends_with_one_screen(op
     assert height([screen]) <= 30, screen
     assert screen.count(worst["reason"]) == 1
     assert f"replay: {worst['replay']}" in screen
-    assert "1. search without --rounds and --nodes" in screen
+    assert "1. search all rounds and cluster sizes (no --rounds, no --nodes)" in screen
     assert "not run" not in screen
     assert Path(screen.rpartition("summary: ")[2]).samefile(document["page"])
     assert worst["reason"] in html.unescape(Path(document["page"]).read_text())
