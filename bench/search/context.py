@@ -155,8 +155,8 @@ class SearchRoundRunner(RoundRunner):
         self._backend.timeline.record(RoundsPlanned(self._cluster.now_s, 1))
         for name, point in search.points:
             self._tried_points[name][point] += 1
-        # The recovery phase kills all nodes, and waits for their start, their election and the final reads.
-        recovery_s = 1 + self._start_s + 2 * self._cluster.election_s + self._clients.final_reads_s
+        # The recovery phase kills all nodes, and waits for their start and their election.
+        recovery_s = 1 + self._start_s + 2 * self._cluster.election_s
         worthwhile_s = (self._start_s + recovery_s) / OVERHEAD_SHARE
         executed = 0
 

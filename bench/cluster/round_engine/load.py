@@ -216,11 +216,6 @@ class BackgroundClients:
         self.timeout_s = backend.plan.settings.client_timeout_s
         self.all_serve = False
 
-    @property
-    def final_reads_s(self) -> float:
-        """An estimate of the time for reading every key on every node, with about four reads in flight."""
-        return self._latency_s * len(self._keys.retired_s) * len(self.nodes) / 4
-
     # Starting and stopping
 
     def start(
