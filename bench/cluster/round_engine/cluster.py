@@ -39,7 +39,7 @@ class RoundCluster(Cluster):
         proof_s = 1.2 * settings.deadline_s + settings.client_timeout_s  # A margin, and one more request.
         timeout_s = proof_s / settings.wait_factor  # Each wait multiplies it again.
         super().__init__(cluster.backend, cluster.injector, timeout_s)
-        self._clients = clients
+        self.load_clients = clients
         expected = self.backend.expected
         self._outage_logs = {entry.log for entry in expected if entry.outage == "any" and not entry.fault}
         self.absent_node = ""
@@ -57,7 +57,7 @@ class RoundCluster(Cluster):
 
     def recover(self) -> None:
         super().recover()
-        self._clients.restart()
+        self.load_clients.restart()
 
     def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: Seconds | None = None) -> T:
         first_record = len(self.timeline)

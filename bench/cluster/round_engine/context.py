@@ -96,12 +96,10 @@ class RoundContext:
         crash_points: The file syscalls at which this round has been tried, for a round that aims at one.
     """
 
-    def __init__(
-        self, cluster: RoundCluster, load: Load, planned: PlannedRound, needs: Collection[str], tried: Counter[str]
-    ) -> None:
+    def __init__(self, cluster: RoundCluster, planned: PlannedRound, needs: Sequence[str], tried: Counter[str]) -> None:
         self._cluster = cluster
-        self._seed = planned.seed
-        self.load = load
+        self.planned = planned
+        self.load = Load(cluster, cluster.load_clients)
         self.began_s = cluster.now_s
         self.rng = random.Random(planned.seed)
         self.mode, self.loses_bytes = self.rng.choice(CUTS)
@@ -178,7 +176,7 @@ class RoundContext:
         first_record = len(self._cluster.timeline)
         nodes = self._cluster.nodes
         schedule = Schedule(nodes=nodes, members=nodes, length_s=length_s, faults=tuple(actions))
-        Nemesis(self._cluster, Case(seed=self._seed, body=schedule)).run(start_nodes=False)
+        Nemesis(self._cluster, Case(seed=self.planned.seed, body=schedule)).run(start_nodes=False)
         periods = fault_periods(self._cluster.timeline[first_record:])
         hit = [period for period in periods if _has_hit(period)]
         at_once = ({other.fault for other in hit if other.since_s <= period.since_s < other.until_s} for period in hit)

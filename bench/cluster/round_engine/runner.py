@@ -21,7 +21,7 @@ from bench.cluster.recovery.phase import RecoveryPhase
 from bench.cluster.round_engine.cluster import RoundCluster
 from bench.cluster.round_engine.context import RoundContext
 from bench.cluster.round_engine.fault_round import Round
-from bench.cluster.round_engine.load import BackgroundClients, Load
+from bench.cluster.round_engine.load import BackgroundClients
 from bench.cluster.round_engine.modifiers import MODIFIERS
 from bench.core.case import LoadSize, PlannedRound, Rounds
 from bench.core.errors import (
@@ -187,31 +187,30 @@ class RoundRunner:
         """
         cluster = self._cluster
         starts_nodes = self._backend.state.is_forming
-        load = Load(cluster, self._clients)
-        context = RoundContext(cluster, load, planned, round_.declared_needs, self._tried_points[planned.name])
+        context = RoundContext(cluster, planned, round_.declared_needs, self._tried_points[planned.name])
         cluster.annotate(f"the round `{planned.pair}` begins")
         missed = STOPPED_AT_VIOLATION
-        self._fail_fast.open_round = lambda: self._end_of(planned, context, missed)
+        self._fail_fast.open_round = lambda: self._end_of(context, missed)
         try:
             with self._backend.processes.supervised():
-                missed = self._call(planned, round_, context)
+                missed = self._call(round_, context)
                 if missed:  # A wait that has timed out may have proven an outage.
                     self._fail_fast.check()
                 self._settle(planned.name, context.began_s, is_short=self._settles_briefly(bool(missed)))
         except FailFastError:
-            self._backend.timeline.record(self._end_of(planned, context, missed))
+            self._backend.timeline.record(self._end_of(context, missed))
             raise
         except KeyboardInterrupt:
-            self._backend.timeline.record(self._end_of(planned, context, missed and "it was interrupted"))
+            self._backend.timeline.record(self._end_of(context, missed and "it was interrupted"))
             raise
         finally:
             self._fail_fast.open_round = None
-        self._backend.timeline.record(self._end_of(planned, context, missed))
+        self._backend.timeline.record(self._end_of(context, missed))
         if starts_nodes and not self.why_not_serving:
             self._warm_up()
         return missed
 
-    def _call(self, planned: PlannedRound, round_: Round, context: RoundContext) -> str:
+    def _call(self, round_: Round, context: RoundContext) -> str:
         """Call the round's function under its modifier, and return why it did not complete, or ""."""
         cluster = self._cluster
 
@@ -223,8 +222,8 @@ class RoundRunner:
             with ExitStack() as around:
                 if cluster.supports("file_syscalls"):
                     around.enter_context(cluster.watch_files(collect))
-                if planned.modifier:
-                    modifier = contextmanager(MODIFIERS[planned.modifier].function)
+                if context.planned.modifier:
+                    modifier = contextmanager(MODIFIERS[context.planned.modifier].function)
                     around.enter_context(modifier(cluster, context))
                 round_.run(cluster, context)
         except BaseException as raised:
@@ -232,24 +231,24 @@ class RoundRunner:
             if isinstance(error, ViolationError) or not isinstance(error, Exception):
                 raise
             if failed := _assertion_before(raised):
-                self._record_failure(planned, context, failed)
+                self._record_failure(context, failed)
                 raise failed from None
             if missed := _why_missed(error):
                 return missed
-            self._record_failure(planned, context, error)
+            self._record_failure(context, error)
             raise
         return ""
 
-    def _record_failure(self, planned: PlannedRound, context: RoundContext, error: Exception) -> None:
+    def _record_failure(self, context: RoundContext, error: Exception) -> None:
         why = "its assertion failed" if isinstance(error, AssertionError) else f"it raised {type(error).__name__}"
-        self._backend.timeline.record(self._end_of(planned, context, why))
-        self._record_stop(f"in {planned.name}, {why}", StopCause.ERROR)
+        self._backend.timeline.record(self._end_of(context, why))
+        self._record_stop(f"in {context.planned.name}, {why}", StopCause.ERROR)
 
-    def _end_of(self, planned: PlannedRound, context: RoundContext, missed: str) -> RoundEnded:
+    def _end_of(self, context: RoundContext, missed: str) -> RoundEnded:
         return RoundEnded(
             self._cluster.now_s,
             since_s=context.began_s,
-            round=replace(planned, point=context.crash_points.chosen),
+            round=replace(context.planned, point=context.crash_points.chosen),
             missed=missed,
             points=tuple(sorted(context.crash_points.seen)),
             observations=tuple(context.observations.items()),
