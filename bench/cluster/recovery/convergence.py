@@ -1,7 +1,6 @@
 """Convergence conditions: all members have caught up with the leader, and their views agree."""
 
 from collections.abc import Mapping
-from typing import NamedTuple
 
 from bench.cluster.backend.protocol import Backend
 from bench.cluster.recovery.probes import Probes
@@ -48,14 +47,6 @@ def running_statuses(backend: Backend) -> dict[str, NodeStatus | None]:
     return {node: backend.status(node) for node in backend.nodes if backend.processes.is_running(node)}
 
 
-class _Goal(NamedTuple):
-    """The end of a leader's log after a probe was acknowledged."""
-
-    leader: str
-    term: int
-    last_index: int
-
-
 class Convergence:
     """A pollable check that all members have caught up, which sends the writes of `probes` while some lag.
 
@@ -67,7 +58,9 @@ class Convergence:
     def __init__(self, backend: Backend, probes: Probes) -> None:
         self._backend = backend
         self.probes = probes
-        self._goal: _Goal | None = None
+        self._leadership: tuple[str, int] | None = None
+        self._goal_index = 0
+        """The end of the log after an acknowledged probe, as reported by the leader and term in `_leadership`."""
 
     def is_reached(self) -> bool:
         """Poll the nodes once, and return whether they have converged. If not, send the probe writes that are due."""
@@ -91,8 +84,7 @@ class Convergence:
         leader = leader_among(statuses.values())
         if leader is None or _may_have_old_leader(self._backend, statuses):
             return False
-        goal = self._goal
-        if goal is None or (goal.leader, goal.term) != (leader.name, leader.term):
-            goal = _Goal(leader.name, leader.term, max(leader.last_index, leader.applied_index))
-            self._goal = goal
-        return have_applied(statuses, leader, goal.last_index)
+        if self._leadership != (leader.name, leader.term):
+            self._leadership = (leader.name, leader.term)
+            self._goal_index = max(leader.last_index, leader.applied_index)
+        return have_applied(statuses, leader, self._goal_index)
