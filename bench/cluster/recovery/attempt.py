@@ -219,7 +219,11 @@ class RecoveryAttempt:
     def _converge(self) -> None:
         """Wait until all members have applied the same log and the configuration has their real addresses."""
         backend = self._backend
-        self._postpone_probes()
+        if backend.supports("traces"):  # Such nodes must converge unaided, so the probe writes start late.
+            last_deadline_s = self._deadline_s - backend.plan.settings.deadline_s
+            self._convergence.probes.postpone(last_deadline_s - backend.clock.awake_s)
+        else:
+            self._convergence.probes.postpone()
         with ExitStack() as joins:
             corrected_s: dict[str, float] = {}
             while True:
@@ -227,7 +231,8 @@ class RecoveryAttempt:
                 if not has_started and not self._misaddressed_members() and self._convergence.is_reached():
                     break
                 self._check_enough_members_run()
-                self._check_deadline()
+                if backend.clock.awake_s >= self._deadline_s:
+                    raise self._convergence_stall()
                 for node in self._misaddressed_members():
                     # Repeat periodically: a delayed earlier request may undo this one.
                     if backend.now_s - corrected_s.get(node, -math.inf) >= REJOIN_INTERVAL_S:
@@ -237,18 +242,6 @@ class RecoveryAttempt:
                 backend.pass_time(backend.now_s + POLL_S)
         self._check_enough_members_run()
         backend.poll_statuses(at_once=True)
-
-    def _postpone_probes(self) -> None:
-        """Delay the probe writes, so that members can converge without them.
-
-        Nodes that emit traces are required to converge unaided, so their delay is longer.
-        """
-        backend = self._backend
-        if backend.supports("traces"):
-            last_deadline_s = self._deadline_s - backend.plan.settings.deadline_s
-            self._convergence.probes.postpone(last_deadline_s - backend.clock.awake_s)
-        else:
-            self._convergence.probes.postpone()
 
     def _start_members(self) -> bool:
         """Start each member that is down, once. Return whether there was one."""
@@ -276,19 +269,17 @@ class RecoveryAttempt:
         if 2 * len(down) >= len(self._backend.nodes):
             raise self._stall(f"{listed(down)} exited again after a restart", down)
 
-    def _check_deadline(self) -> None:
-        """Raise StallError after the deadline, with the reason why the members have not converged."""
+    def _convergence_stall(self) -> StallError:
+        """Return a StallError that says why the members have not converged."""
         backend = self._backend
-        if backend.clock.awake_s < self._deadline_s:
-            return
         statuses = running_statuses(backend)
         if silent := [node for node in backend.membership().members if node in statuses and not statuses[node]]:
-            raise self._stall(f"{listed(silent)} did not respond", silent)
+            return self._stall(f"{listed(silent)} did not respond", silent)
         if "workload" in self._began.lacks and (stall := self._stall_of_views()):
-            raise stall
+            return stall
         leader = leader_among(statuses.values())
         affected = sorted(lagging(statuses), key=lambda node: statuses[node] is leader)
-        raise self._stall(divergence(statuses.values()), affected)
+        return self._stall(divergence(statuses.values()), affected)
 
     def _misaddressed_members(self) -> list[str]:
         backend = self._backend
