@@ -82,6 +82,7 @@ class ChecklistRow(NamedTuple):
 Result = tuple[CheckState, str]
 VIEW_CHECKS = (RecoveryCheck.MEMBERS, RecoveryCheck.LEADER)
 SERVICE_CHECKS = (RecoveryCheck.WRITE, RecoveryCheck.READ, RecoveryCheck.FUNCTION, *VIEW_CHECKS)
+SERVING_STATES = (MemberState.MEMBER, MemberState.DAMAGED)
 ADVICE = {
     RecoveryCheck.FUNCTION: "nothing that depends on it was checked, so correct the client",
     RecoveryCheck.ROUNDS: "if the system is only slow, raise --timeout-scale",
@@ -94,6 +95,7 @@ STOP_CAUSES = {
 BY_DESIGN = 'if it never serves, list it in `learners` of [status], or add served_by = "leader"'
 LIST_LIVE_MEMBERS = "let `members` return only the nodes that count as alive, or wait with `wait_until_dropped`"
 NEEDS_DIAGNOSIS = "the run had already failed, so the recovery phase paused no nodes; --diagnose does"
+NEEDS_PAUSE = "this check must pause other nodes; the system config or --faults leaves that out"
 REPORT_IT = "the recovery phase should have done that, so please report this bug"
 
 
@@ -117,13 +119,8 @@ class RecoveryChecklist:
         self._writes = [op for op in recent if workload.write and op.request.access is Access.WRITE]
         not_reads = (Access.ADMIN, Access.WRITE) if workload.write else (Access.ADMIN,)
         self._reads = [op for op in recent if op.request.access not in not_reads]
-        self.servers = [
-            node
-            for node, member_state in self.membership.items()
-            if member_state in (MemberState.MEMBER, MemberState.DAMAGED)
-            and self._has_clients(node)
-            and node not in self._down
-        ]
+        serving = (node for node, state in self.membership.items() if state in SERVING_STATES)
+        self.servers = [node for node in serving if self._has_clients(node) and node not in self._down]
         """The nodes to which the recovery phase sends requests."""
 
     def rows(self) -> list[ChecklistRow]:
@@ -310,10 +307,7 @@ class RecoveryChecklist:
         if self._began.is_short:
             return CheckState.SKIPPED, NEEDS_DIAGNOSIS
         if "pause" in self._began.lacks:
-            return (
-                CheckState.SKIPPED,
-                "this check must pause other nodes; the system config or --faults leaves that out",
-            )
+            return CheckState.SKIPPED, NEEDS_PAUSE
         majorities = [record for record in self._evidence.records(timeline.BareMajority) if node in record.nodes]
         tried = [op for op in self._writes for bare in majorities if bare.since_s <= op.invoked_s <= bare.at_s]
         for op in tried:
@@ -524,6 +518,7 @@ def recovery_checks_pass(evidence: Evidence) -> list[CheckResult]:
     refused = [row for row in rows if row.state is CheckState.REFUSED]
     inconclusive = [row for row in rows if row.state is CheckState.INCONCLUSIVE]
     skipped = [row for row in rows if row.state is CheckState.SKIPPED]
+    has_served = any(row.state is CheckState.MET and row.check in SERVICE_CHECKS for row in rows)
     if ended.stall and ended.outcome is timeline.StallOutcome.NO_MAJORITY:
         result = CheckResult(CHECK, Verdict.UNKNOWN, f"{ended.stall.reason}; stop fewer nodes")
     elif ended.stall and ended.outcome is timeline.StallOutcome.CUT_SHORT:
@@ -540,7 +535,7 @@ def recovery_checks_pass(evidence: Evidence) -> list[CheckResult]:
         reason = f"{summarize(inconclusive)}; {ADVICE.get(inconclusive[0].check, REPORT_IT)}"
         lacks_only_rounds = all(row.check is RecoveryCheck.ROUNDS for row in inconclusive)
         result = CheckResult(CHECK, Verdict.UNKNOWN if lacks_only_rounds else Verdict.ERROR, reason)
-    elif views.have_ignored_partition(evidence) and not any(_shows_service(row) for row in rows):
+    elif views.have_ignored_partition(evidence) and not has_served:
         unchanged = [row for row in rows if row.check is RecoveryCheck.MEMBERS]
         result = CheckResult(CHECK, Verdict.UNKNOWN, f"{summarize(unchanged)}; {LIST_LIVE_MEMBERS}")
     else:
@@ -551,10 +546,6 @@ def recovery_checks_pass(evidence: Evidence) -> list[CheckResult]:
         reason = f"{counts}, with the members {', '.join(members)}"
         result = CheckResult(CHECK, Verdict.VALID, reason)
     return [result, *_skipped(skipped)]
-
-
-def _shows_service(row: ChecklistRow) -> bool:
-    return row.state is CheckState.MET and row.check in SERVICE_CHECKS
 
 
 def summarize(rows: Sequence[ChecklistRow]) -> str:
