@@ -30,7 +30,7 @@ from bench.runs.check_table import AnyCheck
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.round_files import check_unsupported, known_rounds
 from bench.scenarios.rounds import Round
-from bench.scenarios.steps.runner import run_steps
+from bench.scenarios.steps.calls import run_steps
 from bench.systems.protocol import SystemDefinition
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from bench.systems.stacks.hook_files import hooks_requested

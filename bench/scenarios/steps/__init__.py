@@ -1,6 +1,6 @@
 """Test generation: turns an interactive session into repeatable steps (docs/tutorials/interactive.md).
 
-    timeline ──> derivation ──> steps ──> calls ──┬──> runner     `replay`
+    timeline ──> derivation ──> steps ──> calls ──┬──> run_steps  `replay`
                                                   └──> codegen    `show --as-test`
 
 The control API records each command with the cluster state before it. `derivation` turns the pauses between commands

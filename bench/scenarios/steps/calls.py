@@ -1,16 +1,20 @@
-"""Translation of steps into public API calls. `runner` makes these calls, and `codegen` prints them."""
+"""Translation of steps into public API calls. `run_steps` makes these calls, and `codegen` prints them."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
-from typing import assert_never
+from functools import partial
+from operator import attrgetter
+from typing import Any, assert_never
 
 from bench.cluster.backend.injector import Resolve
+from bench.cluster.cluster import Cluster
 from bench.core import steps
 from bench.core.history import as_declared
 from bench.core.steps import Step
 from bench.core.workload import Rate
 from bench.workloads import request_types
 from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Put, SetAll, WriteRequest
+from faults.errors import UserError
 from faults.kinds import FAULT_CLASSES, AnyFault, Cut, Kill, Pause, PowerLoss, Shutdown
 from faults.links import Mode
 
@@ -41,6 +45,35 @@ class MethodCall:
 def _call(method: str, /, *arguments: object, **keywords: object) -> MethodCall:
     """Return a call on the cluster, without the keywords that are None."""
     return MethodCall(method, arguments, {name: value for name, value in keywords.items() if value is not None})
+
+
+def run_steps(cluster: Cluster, all_steps: Iterable[Step]) -> None:
+    """Run the steps. Raises WaitTimeoutError if a wait times out, and UserError for a step that spawns a program."""
+    objects: dict[str, object] = {"cluster": cluster}
+    nodes: dict[str, str] = {}
+    for step in all_steps:
+        if isinstance(step, steps.Spawn):  # Stored steps are untrusted input.
+            advice = "steps run no command; use `show --as-test`"
+            raise UserError(f"refusing to start the application {step.name}: {advice}")
+        call = call_of(step, lambda alias: nodes.get(alias, alias))
+        result = _execute(call, objects)
+        if call.variable and isinstance(result, str):
+            nodes[call.variable] = result
+        elif call.variable:
+            objects[call.variable] = result
+
+
+def _execute(call: MethodCall, objects: Mapping[str, object]) -> Any:
+    if isinstance(call.on, MethodCall):
+        owner = _execute(call.on, objects)
+    elif call.on in objects:
+        owner = objects[call.on]
+    else:
+        raise UserError(f"cannot {call.method} the {call.on}: no earlier step has started it; remove this step")
+    arguments = [
+        partial(_execute, value, objects) if isinstance(value, MethodCall) else value for value in call.arguments
+    ]
+    return attrgetter(call.method)(owner)(*arguments, **call.keywords)
 
 
 def call_of(step: Step, resolve: Resolve) -> MethodCall:

@@ -24,7 +24,7 @@ from bench.core.verdict import Verdict
 from bench.runs import case_file, store
 from bench.runs.runner import run_case
 from bench.scenarios.known_bugs import BUGS
-from bench.scenarios.steps.runner import run_steps
+from bench.scenarios.steps.calls import run_steps
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from tests.docs import ROOT

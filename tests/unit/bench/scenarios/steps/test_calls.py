@@ -10,8 +10,8 @@ from bench.api import Cut, Delay, Kill, Link, Mode, Pause, PowerLoss, Shutdown, 
 from bench.backends.simulated.backend import SimulatedCluster
 from bench.core import steps
 from bench.core.operations import Access, Invoke, Join, Leave, TakeSnapshot
+from bench.scenarios.steps.calls import run_steps
 from bench.scenarios.steps.codegen import write_steps
-from bench.scenarios.steps.runner import run_steps
 from tests.plans import plan
 
 PUT = Invoke("put", ("leader", "follower"))

@@ -20,9 +20,9 @@ from bench.core.operations import Invoke, Request, TakeSnapshot, Transfer
 from bench.core.steps import Steps
 from bench.core.timeline import FaultBegan, UserCommand
 from bench.runs import case_file
+from bench.scenarios.steps.calls import run_steps
 from bench.scenarios.steps.codegen import write_steps, write_test
 from bench.scenarios.steps.derivation import derive_steps
-from bench.scenarios.steps.runner import run_steps
 from bench.workloads.key_value.requests import Freshness
 from faults.errors import UserError
 from tests.plans import plan
