@@ -135,14 +135,8 @@ def _resolved(nodes: str | tuple[str, ...], resolve: Resolve) -> str | list[str]
 def _injection(fault: AnyFault, resolve: Resolve) -> MethodCall:
     """Return the call that begins the fault: a shortcut such as `kill` if there is one, or else `begin`."""
     match fault:
-        case Kill(nodes, during_fsync=False, on=None):
-            return _call("kill", _resolved(nodes, resolve))
-        case Shutdown(nodes, upgrade=False, on=None):
-            return _call("shutdown", _resolved(nodes, resolve))
-        case PowerLoss(nodes, on=None):
-            return _call("power_loss", _resolved(nodes, resolve))
-        case Pause(nodes, on=None):
-            return _call("pause", _resolved(nodes, resolve))
+        case Kill(during_fsync=False, on=None) | Shutdown(upgrade=False, on=None) | PowerLoss(on=None) | Pause(on=None):
+            return _call(fault.kind, _resolved(tuple(fault.named()), resolve))
         case Cut(targets=(), both_ways=True, on=None):
             options = {"mode": None if fault.mode is Mode.BLACKHOLE else fault.mode, "port": fault.port or None}
             if fault.links:
