@@ -2,7 +2,9 @@
 
 import itertools
 import math
+import re
 from collections.abc import Callable, Collection, Iterator, Sequence
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -24,7 +26,6 @@ from bench.core.timeline import (
     UnrecordedResponse,
     UserCommand,
 )
-from bench.scenarios.steps.node_aliases import NodeAliases, renamed
 from faults import cuts
 from faults.kinds import Cut, Pause, Shutdown, Stop, Target, Toxic
 from faults.kinds.links import OnLinks
@@ -170,7 +171,7 @@ class _Derivation:
         self._statuses = list(evidence.records(Status))
         self._reports_progress = any(status.applied_index for status in self._statuses)
         self._steps: list[Step] = []
-        self._aliases = NodeAliases(plan.nodes, _fixed_nodes(evidence, plan), self._steps.append)
+        self._aliases = _NodeAliases(plan.nodes, _fixed_nodes(evidence, plan), self._steps.append)
         self._previous = UserCommand(since_s, since_s)
         self._leader: str | None = None
         """The last node that got a leader alias."""
@@ -318,7 +319,7 @@ class _Derivation:
             node = command.node and self._naming_at_fault(command.node)(command.node)
             links = tuple(link.renamed(self._naming_at_fault(*link)) for link in command.links)
             return replace(command, node=node, links=links)
-        step = renamed(command, self._aliases.of)
+        step = _renamed(command, self._aliases.of)
         if isinstance(command, steps.Inject):
             self._aliases_at_faults.append({node: self._aliases.of(node) for node in command.fault.named()})
         return step
@@ -373,3 +374,86 @@ def _isolated_side(links: Collection[Link], nodes: Sequence[str]) -> tuple[str, 
     far = tuple(node for node in nodes if Link(nodes[0], node) in links)
     near = tuple(node for node in nodes if node not in far)
     return min(near, far, key=len) if set(links) == cuts.split(near, far) else ()
+
+
+class _NodeAliases:
+    """A mapping from nodes to aliases such as ``leader_1``, so that steps replay whichever node is elected.
+
+    A follower gets its alias when a step first mentions it. `add_step` receives the steps that assign aliases. Each
+    alias has a number, which `with_short_aliases` removes if it is not needed. Applications and the `fixed` nodes are
+    not interchangeable, and keep their names.
+    """
+
+    def __init__(self, nodes: Collection[str], fixed: Collection[str], add_step: Callable[[Step], None]) -> None:
+        self._nodes = nodes
+        self._fixed = fixed
+        self._add_step = add_step
+        self._aliases: dict[str, str] = {}
+        self._leaders = 0
+        self._followers = 0
+
+    def of(self, node: str) -> str:
+        """Return the node's alias, after assigning one if necessary."""
+        if node in self._nodes and node not in self._aliases and node not in self._fixed:
+            self._followers += 1
+            alias = f"follower_{self._followers}"
+            self._add_step(steps.PickFollower(alias, (*self._aliases.values(), *self._fixed)))
+            self._aliases[node] = alias
+        return self._aliases.get(node, node)
+
+    def elect(self, leader: str, other_than: str | None, for_s: float | None, rivals: Collection[str]) -> None:
+        """Add an `AwaitLeader` step with `other_than` and `for_s`, and give `leader` that step's new alias.
+
+        The nodes in `rivals` lose their aliases, because one of them may win on replay.
+        """
+        self._leaders += 1
+        alias = f"leader_{self._leaders}"
+        self._add_step(steps.AwaitLeader(alias, other_than and self.of(other_than), for_s))
+        self.release([leader, *rivals])
+        self._aliases[leader] = alias
+
+    def release(self, nodes: Collection[str]) -> None:
+        """Remove the aliases of these nodes. Each gets a follower alias when a step next mentions it."""
+        for node in nodes:
+            self._aliases.pop(node, None)
+
+    def with_short_aliases(self, step: Step) -> Step:
+        """Return the step with simpler aliases, such as ``leader`` for ``leader_1`` if the run had only one leader."""
+        short = {}
+        if self._leaders == 1:
+            short["leader_1"] = "leader"
+        if self._leaders == 2:
+            short |= {"leader_1": "old_leader", "leader_2": "new_leader"}
+        if self._followers == 1:
+            short["follower_1"] = "follower"
+        if isinstance(step, steps.AwaitLeader | steps.PickFollower):
+            step = replace(step, part=short.get(step.part, step.part))
+        return _renamed(step, lambda alias: short.get(alias, alias))
+
+
+def _renamed(step: Step, rename: Callable[[str], str]) -> Step:
+    """Return the step with `rename` applied to each node that it refers to."""
+    match step:
+        case steps.Inject():
+            return replace(step, fault=step.fault.renamed(rename))
+        case steps.Heal():
+            links = tuple(link.renamed(rename) for link in step.links)
+            return replace(step, node=step.node and rename(step.node), links=links)
+        case steps.Restart(node=nodes):
+            return replace(step, node=rename(nodes) if isinstance(nodes, str) else tuple(map(rename, nodes)))
+        case steps.Administer():
+            return replace(step, node=rename(step.node), request=step.request.renamed(rename))
+        case steps.Spawn():
+            words = (steps.NODE_FIELD.sub(partial(_renamed_field, rename), word) for word in step.command)
+            return replace(step, command=tuple(words))
+        case steps.AwaitLeader():
+            return replace(step, other_than=step.other_than and rename(step.other_than))
+        case steps.PickFollower():
+            return replace(step, other_than=tuple(map(rename, step.other_than)))
+        case steps.Send() | steps.SetVersion() | steps.CopyDisk() | steps.AwaitStepDown() | steps.AwaitCatchUp():
+            return replace(step, node=rename(step.node))
+    return step
+
+
+def _renamed_field(rename: Callable[[str], str], field: re.Match[str]) -> str:
+    return f"{{{field['port']}:{rename(field['node'])}}}"
