@@ -35,7 +35,10 @@ def test_older_disk(cluster: Cluster) -> None:
         victim = cluster.followers(cluster.wait_for_leader())[0]
         cluster.kill(victim)
         cluster.copy_disk(victim)
-        write_then_restart(cluster, victim)
+        cluster.wait_for_leader(other_than=victim)
+        cluster.wait_for_writes(MANY)
+        cluster.start(victim)
+        cluster.wait_until(lambda: cluster.caught_up(victim), f"{victim} has caught up")
         cluster.wait_for_writes(MANY)
         cluster.kill(victim)
         cluster.wait_for_writes(MANY)  # The other nodes then have every write.
@@ -55,11 +58,3 @@ def test_lost_log(cluster: Cluster) -> None:
             raise AssertionError(f"{victim} has started without its log")
         cluster.wait_for_writes(MANY)
     cluster.restart(victim, wipe=True)
-
-
-def write_then_restart(cluster: Cluster, node: str) -> None:
-    """Let the background clients write while `node` is down, and then start it and wait until it has caught up."""
-    cluster.wait_for_leader(other_than=node)
-    cluster.wait_for_writes(MANY)
-    cluster.start(node)
-    cluster.wait_until(lambda: cluster.caught_up(node), f"{node} has caught up")
