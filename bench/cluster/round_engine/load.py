@@ -16,7 +16,7 @@ from bench.cluster.backend.protocol import ClientGroup, running
 from bench.cluster.cluster import Cluster
 from bench.cluster.round_engine.keys import Keys
 from bench.core.case import LoadSize
-from bench.core.operations import TakeSnapshot
+from bench.core.operations import Operation, Request, TakeSnapshot
 from bench.core.workload import FULL_SPEED, ClientGenerator, OpGenerator, Rate, Workload, until_done
 from faults.arguments import converts_method_arguments
 
@@ -65,6 +65,8 @@ class Load:
 
     Attributes:
         nodes: The nodes to which clients connect.
+        timeout_s: The request timeout of the fast clients: several times the measured latency, at least 0.25 s.
+        all_serve: Whether followers accepted writes too when the cluster was new.
     """
 
     def __init__(self, cluster: Cluster, clients: "BackgroundClients") -> None:
@@ -72,16 +74,8 @@ class Load:
         self._clients = clients
         self._since_s = cluster.now_s
         self.nodes = clients.nodes
-
-    @property
-    def timeout_s(self) -> float:
-        """The request timeout of the fast background clients: several times the measured latency, at least 0.25 s."""
-        return self._clients.timeout_s
-
-    @property
-    def all_serve(self) -> bool:
-        """Whether followers accepted writes too when the cluster was new."""
-        return self._clients.all_serve
+        self.timeout_s = clients.timeout_s  # It changes only between rounds.
+        self.all_serve = clients.all_serve
 
     def burst(self, node: str, count: int = 32, value_bytes: int = 0) -> list[str]:
         """Send `count` writes of new keys to the node at once, and return the keys without waiting for responses."""
@@ -95,7 +89,11 @@ class Load:
 
         The background writers stop using these keys. Does nothing if the workload cannot read a single key.
         """
-        self._clients.overwrite(self._cluster.resolve(node), keys)
+        node = self._cluster.resolve(node)
+        if read := self._clients.workload.read:
+            for key in keys:
+                self._clients.call(node, read(key))
+                self._clients.call(node, self._clients.keys.overwrite(key))
 
     def read_on(self, nodes: Collection[str]) -> None:
         """Read the newest write on each of the nodes that is running, and wait for the responses.
@@ -103,7 +101,11 @@ class Load:
         The background readers also read a sample of the writes that this round has put at risk.
         """
         self._clients.review(self._since_s)
-        self._clients.read_newest(map(self._cluster.resolve, nodes))
+        read = self._clients.workload.read
+        running_nodes = filter(self._cluster.is_running, map(self._cluster.resolve, nodes))
+        for node in self._cluster.backend.state.with_clients(running_nodes):
+            if read and self._cluster.supports("workload"):
+                self._clients.call(node, read(self._clients.keys.newest))
 
     def compare_replicas(self) -> None:
         """Record each running node's digest and its own copies of this round's writes, for the checks to compare.
@@ -200,10 +202,10 @@ class BackgroundClients:
     def __init__(self, cluster: Cluster, workload: Workload, size: LoadSize) -> None:
         backend = cluster.backend
         self._backend = backend
-        self._workload = workload
+        self.workload = workload
         self._size = size
         self._rng = random.Random(f"{backend.plan.seed}/load")
-        self._keys = Keys(backend, workload, self._rng, size.value_bytes)
+        self.keys = Keys(backend, workload, self._rng, size.value_bytes)
         self._reader = next(backend.client_numbers)
         """The client for single requests. Its connections stay open, because a minority may refuse new ones."""
         self._latency_s = 0.0
@@ -273,7 +275,7 @@ class BackgroundClients:
         """Yield the groups that the current `_Mix` runs: each node's writers and readers, and the roaming clients."""
         if not self._backend.supports("workload"):
             return
-        can_read = self._workload.read is not None
+        can_read = self.workload.read is not None
         writable = tuple(node for node in self.nodes if node not in self._mix.read_only or not can_read)
         has_fast = self._mix.fast and self._is_measured
         for is_fast, runs in ((False, self._mix.slow), (True, has_fast)):
@@ -294,7 +296,7 @@ class BackgroundClients:
     def _start_fast(self, group: _Group) -> ClientGroup:
         node_count = len(self.nodes)
         # A workload without a read of one key must read every write at the end, so it writes less.
-        writes_per_s = WRITES_PER_S if self._workload.read else WRITES_PER_S / 2
+        writes_per_s = WRITES_PER_S if self.workload.read else WRITES_PER_S / 2
         clients: list[ClientGenerator]
         if group.is_roaming:
             clients = [self.writer() for _ in range(self._size.writers - node_count)]
@@ -310,18 +312,8 @@ class BackgroundClients:
 
     # Single requests
 
-    def overwrite(self, node: str, keys: Iterable[str]) -> None:
-        """If the workload has a `read`, read and overwrite each key on `node`. The writers then stop using the key."""
-        if read := self._workload.read:
-            for key in keys:
-                self._backend.call(self._reader, node, read(key))
-                self._backend.call(self._reader, node, self._keys.overwrite(key))
-
-    def read_newest(self, nodes: Iterable[str]) -> None:
-        """Read the newest write on each of these nodes that is running."""
-        for node in self._backend.state.with_clients(filter(self._backend.processes.is_running, nodes)):
-            if self._workload.read and self._backend.supports("workload"):
-                self._backend.call(self._reader, node, self._workload.read(self._keys.newest))
+    def call(self, node: str, request: Request) -> Operation:
+        return self._backend.call(self._reader, node, request)
 
     def compare_replicas(self, since_s: float, requests: int = 1) -> None:
         """Record each node's digest, and read keys written since `since_s` from its local replica.
@@ -332,10 +324,10 @@ class BackgroundClients:
         """
         backend = self._backend
         backend.poll_statuses(at_once=True)
-        read_copy = self._workload.read_copy
+        read_copy = self.workload.read_copy
         if read_copy is None or not backend.supports("workload"):
             return
-        with self._keys.at_rest(since_s) as keys:
+        with self.keys.at_rest(since_s) as keys:
             has_batches = len(keys) > 1 and backend.supports(read_copy(keys).function)
             size = COMPARED_IN_BATCH if has_batches else 1
             chosen = self._sample(keys[1:], requests * (COMPARED_IN_BATCH if has_batches else COMPARED_ONE_BY_ONE))
@@ -344,7 +336,7 @@ class BackgroundClients:
             reads += [read_copy([keys[0], *group] if has_batches else group) for group in groups]
             for node in filter(backend.processes.is_running, self.nodes):
                 for read in reads:
-                    if not backend.call(self._reader, node, read).ok:
+                    if not self.call(node, read).ok:
                         break
 
     def review(self, since_s: float) -> None:
@@ -352,7 +344,7 @@ class BackgroundClients:
 
         The sample favours keys that the writers have stopped using since `since_s`.
         """
-        retired_s = self._keys.retired_s.copy()
+        retired_s = self.keys.retired_s.copy()
         recent = [key for key, at_s in retired_s.items() if at_s >= since_s]
         keys = [*self._sample(recent, RECENT_READS), *self._sample(list(retired_s), OLDER_READS)]
         self._to_review = {node: iter(keys) for node in self.nodes}
@@ -364,18 +356,18 @@ class BackgroundClients:
 
     def workload_client(self) -> OpGenerator:
         number = next(self._backend.client_numbers)
-        return self._workload.generator(number, random.Random(f"{self._backend.plan.seed}/client/{number}"))
+        return self.workload.generator(number, random.Random(f"{self._backend.plan.seed}/client/{number}"))
 
     def writer(self, value_bytes: int = 0) -> OpGenerator:
         """Return a request generator that writes pooled keys, or the workload's own client if it has no `write`."""
-        return self._keys.writer(value_bytes) if self._workload.write else self.workload_client()
+        return self.keys.writer(value_bytes) if self.workload.write else self.workload_client()
 
     def _reader_on(self, node: str) -> ClientGenerator:
         """Yield reads of the newest write. After each success, also read one of the keys chosen by `review`."""
-        read = self._workload.read
+        read = self.workload.read
         while read:
             # Choose the key at send time. One chosen before the pause would be too old to expose a slight lag.
-            newest = yield lambda: read(self._keys.newest)
+            newest = yield lambda: read(self.keys.newest)
             if not newest.ok:
                 continue
             if key := next(self._to_review.get(node, iter(())), None):
