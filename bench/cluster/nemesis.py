@@ -4,7 +4,7 @@ Actions run sequentially. A slow one, such as killing a process, delays the foll
 times.
 """
 
-import heapq
+import bisect
 import itertools
 import random
 from collections.abc import Callable, Iterator, Sequence
@@ -38,10 +38,8 @@ class Nemesis:
         self._backend = cluster.backend
         self._case = case
         self._workload = find_workload(case.workload, cluster.backend)
-        self._rng = self._random("player")  # Another name would make stored cases choose other followers.
-        self._queue: list[tuple[float, int, Callable[[], None]]] = []
-        """Heap of pending actions, ordered by schedule time."""
-        self._tiebreaker = itertools.count()
+        self._rng = random.Random(f"{case.seed}/player")  # Stored cases choose their followers by this seed.
+        self._queue: list[tuple[float, Callable[[], None]]] = []
         self._client_numbers = itertools.count()
         self._began_s = 0.0
         """The cluster's `awake_s` at schedule time 0. A stall of the machine thus shortens no fault."""
@@ -63,15 +61,15 @@ class Nemesis:
     # Time
 
     def _at(self, at_s: float, action: Callable[[], None]) -> None:
-        """Queue an action for schedule time `at_s`."""
-        heapq.heappush(self._queue, (at_s, next(self._tiebreaker), action))
+        """Queue an action for schedule time `at_s`, after the actions already queued for that time."""
+        bisect.insort(self._queue, (at_s, action), key=lambda entry: entry[0])
 
     def _pass_time(self, until_s: float) -> None:
         """Advance to schedule time `until_s`, running each action when it is due."""
         backend = self._backend
         queue = self._queue
         while queue and queue[0][0] <= until_s:
-            at_s, _, action = heapq.heappop(queue)
+            at_s, action = queue.pop(0)
             if self._began_s + at_s > backend.clock.awake_s:
                 backend.pass_time(self._began_s + at_s + backend.clock.stalled_s)
             action()
@@ -160,7 +158,7 @@ class Nemesis:
         schedule = self._case.schedule
         generators = []
         for number in itertools.islice(self._client_numbers, clients.number):
-            rng = self._random(f"client/{number}")
+            rng = random.Random(f"{self._case.seed}/client/{number}")
             generators.append(make_generator(self._workload, number, rng, retries=schedule.retries))
         group = self._backend.client_group(generators, self._backend.nodes, Rate(PAUSE_S, schedule.rate_per_s))
         # Queued after everything else that is due now, so that clients at time 0 find the nodes started.
@@ -169,7 +167,3 @@ class Nemesis:
             yield
         finally:
             group.stop()
-
-    def _random(self, name: str) -> random.Random:
-        """Return a random generator seeded from the case's seed and `name`."""
-        return random.Random(f"{self._case.seed}/{name}")
