@@ -4,6 +4,7 @@ A stored run is untrusted input, so its strings appear in the source only as lit
 """
 
 import ast
+import math
 import re
 import textwrap
 from collections import defaultdict
@@ -275,18 +276,17 @@ class _Writer:
 
 
 def _call(function: str, /, *arguments: object, **keywords: object) -> _Code:
-    """Return the code of a call, without the keywords that are None."""
-    named = (f"{name}={_literal(value)}" for name, value in keywords.items() if value is not None)
-    return _Code(f"{function}({', '.join([*map(_literal, arguments), *named])})")
+    return _Code(_long_call(function, math.inf, *arguments, **keywords))
 
 
-def _long_call(function: str, width: int, /, *arguments: object, **keywords: object) -> str:
-    """Return the code of `_call`, with a line for each argument if it is longer than `width`."""
-    code = _call(function, *arguments, **keywords)
+def _long_call(function: str, width: float, /, *arguments: object, **keywords: object) -> str:
+    """Return the source of a call, with one line per argument if it exceeds `width`. Omits keywords that are None."""
+    items = list(map(_literal, arguments))
+    items += [f"{name}={_literal(value)}" for name, value in keywords.items() if value is not None]
+    code = f"{function}({', '.join(items)})"
     if len(code) <= width:
         return code
-    named = (f"{name}={_literal(value)}" for name, value in keywords.items() if value is not None)
-    return "".join([f"{function}(\n", *(f"{INDENT}{item},\n" for item in (*map(_literal, arguments), *named)), ")"])
+    return "".join([f"{function}(\n", *(f"{INDENT}{item},\n" for item in items), ")"])
 
 
 def _literal(value: object) -> str:
