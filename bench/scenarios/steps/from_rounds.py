@@ -63,7 +63,7 @@ def candidate_steps(result: CheckResult, evidence: Evidence, case: Case) -> Iter
 
     faults = [record for record in (*_faults(evidence), *_operators(evidence)) if belongs(record.since_s)]
     if fired := next((record for record in evidence.records(Triggered) if belongs(record.at_s)), None):
-        armed = [record for record in _armed(evidence) if belongs(record.since_s)]
+        armed = [record for record in evidence.records(FaultArmed) if belongs(record.at_s)]
         yield _up_to_trigger(faults, armed, fired, evidence, case)
     if result.anomaly in PROVEN_BY_TWO_REQUESTS or result.verdict is Verdict.CRASH:
         requests = _requests(cited_operations(result, evidence))
@@ -109,13 +109,8 @@ def _restart_began_s(ended: FaultEnded, evidence: Evidence) -> float:
     return min([ended.at_s, *started_s.values()])
 
 
-def _armed(evidence: Evidence) -> Iterator[UserCommand]:
-    for record in evidence.records(FaultArmed):
-        yield UserCommand(record.at_s, record.at_s, (steps.Inject(record.fault),))
-
-
 def _up_to_trigger(
-    faults: Sequence[UserCommand], armed: Sequence[UserCommand], fired: Triggered, evidence: Evidence, case: Case
+    faults: Sequence[UserCommand], armed: Sequence[FaultArmed], fired: Triggered, evidence: Evidence, case: Case
 ) -> tuple[Step, ...]:
     """Return the steps for the faults that were active or armed at a trigger, and for the write that fired it."""
 
@@ -125,7 +120,8 @@ def _up_to_trigger(
     at_s = fired.at_s
     active_s = {period.since_s for period in fault_periods(evidence.timeline) if period.overlaps(at_s, at_s)}
     active = [record for record in faults if record.since_s in active_s]
-    commands = [record for record in (*active, *armed) if record.since_s < at_s]
+    arming = [UserCommand(record.at_s, record.at_s, (steps.Inject(record.fault),)) for record in armed]
+    commands = [record for record in (*active, *arming) if record.since_s < at_s]
     pending = (op for op in evidence.history if op.invoked_s <= at_s <= op.completed_s)
     largest = max((op for op in pending if op.request.access is Access.WRITE), key=size, default=None)
     if largest is None:
