@@ -522,7 +522,7 @@ class Cluster:
 
         return self.wait_until(attempt, what)
 
-    def _resolve_among(self, among: Sequence[str] | None, key: str) -> Sequence[str]:
+    def _resolve_among(self, among: Collection[str] | None, key: str = "") -> Sequence[str]:
         if among is None:
             return self.nodes
         if not among:
@@ -883,8 +883,7 @@ class Cluster:
         self.backend.state.require("members")
         node = self.resolve(node)
         running = filter(self.is_running, self.backend.membership().with_clients)
-        named = [self.resolve(other) for other in self.injector.name_followers(by or ())]
-        observers = named or [other for other in running if other != node]
+        observers = self._resolve_among(by) if by else [other for other in running if other != node]
 
         def holds() -> bool:
             views = [view for view in self.backend.poll_views().views if view.node in observers]
@@ -969,7 +968,7 @@ class Cluster:
 
         The condition re-raises the exception that has ended a background client.
         """
-        nodes = [self.resolve(node) for node in self.injector.name_followers(on or self.nodes)]
+        nodes = self._resolve_among(on or self.nodes)
         since_s = self.now_s
         first = len(self.history.writes)
 
