@@ -181,15 +181,15 @@ class SearchRoundRunner(RoundRunner):
             with self._backend.processes.supervised(), self._clients.mixed(fast=False):
                 self._cluster.wait(REST_S)
 
-    def _is_decided(self, is_incomplete: bool, /) -> bool:
+    def _should_stop(self, is_incomplete: bool, /) -> bool:
         # An outage that made this round time out would do the same to the next ones.
         is_blocked = is_incomplete and self._verdict is Verdict.OUTAGE
-        return super()._is_decided(is_incomplete) or is_blocked or self._is_ignored
+        return super()._should_stop(is_incomplete) or is_blocked or self._is_ignored
 
-    def _settles_briefly(self, is_incomplete: bool) -> bool:
+    def _shortens_heal_wait(self, is_incomplete: bool) -> bool:
         # If the round has already waited in vain without any fault, the recovery phase proves that outage sooner.
         is_stuck = is_incomplete and not self._cluster.injector.active()
-        return super()._settles_briefly(is_incomplete) or is_stuck or self._is_ignored
+        return super()._shortens_heal_wait(is_incomplete) or is_stuck or self._is_ignored
 
     def _end_case(self, why_skipped: str) -> None:
         self._report(RECOVERY)

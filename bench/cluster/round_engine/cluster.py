@@ -20,7 +20,7 @@ from faults.links import peer_links
 
 T = TypeVar("T")
 
-ANNOUNCED_OUTAGE_S = 4.0
+LOGGED_OUTAGE_S = 4.0
 """How long to keep waiting after a node logs an expected outage. The next election may still end it."""
 LONG_WAIT_S = 3.0
 """How long a wait lasts before checks run during it. Checks during shorter waits could hide a race."""
@@ -71,15 +71,15 @@ class RoundCluster(Cluster):
                 long_at_s = self.now_s + LONG_WAIT_S
             self._end_absence_if_needed(waited_s=self.now_s - since_s)
             result = condition()
-            if not result and self._outage_logs and self._has_announced_outage(first_record):
+            if not result and self._outage_logs and self._has_logged_outage(first_record):
                 raise WaitTimeoutError(f"gave up at an expected outage, waiting until: {what}")
             return result
 
         return super().wait_until(poll, what, timeout_s)
 
-    def _has_announced_outage(self, first_record: int) -> bool:
+    def _has_logged_outage(self, first_record: int) -> bool:
         lines = select(self.timeline[first_record:], Logged)
-        overdue = (line for line in lines if after_awake(self.timeline, line.at_s, ANNOUNCED_OUTAGE_S) < self.now_s)
+        overdue = (line for line in lines if after_awake(self.timeline, line.at_s, LOGGED_OUTAGE_S) < self.now_s)
         return any(self._outage_logs.intersection(line.matches) for line in overdue)
 
     def end_faults(self) -> None:

@@ -61,7 +61,7 @@ class Keys:
         backend.timeline.listeners.append(self._retire_at_fault)
 
     def writer(self, value_bytes: int = 0) -> OpGenerator:
-        """Yield writes of new and pooled keys for ever, and reads that verify them. `value_bytes` is as for `_text`."""
+        """Yield endless writes of new and pooled keys, and reads that verify them. `value_bytes` pads each value."""
         while True:
             key: _Key | None = yield from self._create(value_bytes)
             while key:
@@ -78,10 +78,10 @@ class Keys:
         """Stop the background writers from using the key `name`, and return a request that overwrites it."""
         assert self._workload.write is not None
         self.retired_s[name] = self._backend.now_s
-        return self._workload.write(name, self._text(0))
+        return self._workload.write(name, self._new_value(0))
 
     @contextlib.contextmanager
-    def at_rest(self, since_s: float) -> Iterator[list[str]]:
+    def frozen(self, since_s: float) -> Iterator[list[str]]:
         """Yield the names of keys that no writer changes during the block, most recently written first.
 
         These are the idle keys of the pool, and the keys that writers have stopped using since `since_s`.
@@ -120,7 +120,7 @@ class Keys:
         assert write is not None
         name = self._new_name()
         is_conditional = self._can_compare and self._rng.random() < CONDITIONAL_SHARE
-        text = self._text(value_bytes)
+        text = self._new_value(value_bytes)
         request = self._rewrite(name, text, None) if is_conditional else None
         last = yield request or write(name, text)
         while not last.ok:
@@ -128,7 +128,7 @@ class Keys:
                 yield from self._read(name)
             if last.outcome is Outcome.FAILED and self._is_sharded:
                 name = self._new_name()  # The node may never serve the shard of the refused key.
-            last = yield write(name, self._text(value_bytes))
+            last = yield write(name, self._new_value(value_bytes))
         return _Key(name, last, is_conditional)
 
     def _replace(self, key: _Key, value_bytes: int) -> Generator[Request, Operation, _Key | None]:
@@ -138,7 +138,7 @@ class Keys:
         """
         assert self._workload.write is not None
         deletion = self._rewrite(key.name, None, key.last) if self._rng.random() < DELETE_SHARE else None
-        text = self._text(value_bytes)
+        text = self._new_value(value_bytes)
         request = self._rewrite(key.name, text, key.last) if key.is_conditional and key.last.modify_index else None
         if request is None:
             yield from self._read(key.name)
@@ -168,7 +168,7 @@ class Keys:
     def _new_name(self) -> str:
         return f"key-{next(self._numbers)}"
 
-    def _text(self, value_bytes: int) -> str:
+    def _new_value(self, value_bytes: int) -> str:
         """Return a unique value with `value_bytes` of random padding. With 0, only `LARGE_SHARE` of them are padded."""
         if not value_bytes and self._rng.random() < LARGE_SHARE:
             value_bytes = self._large_bytes

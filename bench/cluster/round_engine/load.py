@@ -43,7 +43,7 @@ COMPARED_ONE_BY_ONE = 8
 """The number of keys compared between replicas after a round, with and without multi-key reads."""
 RECENT_READS = 16
 OLDER_READS = 4
-"""The number of keys that `review` samples from this round and from earlier ones. The recovery phase reads all."""
+"""The number of keys spot-checked from this round and from earlier ones. The recovery phase reads all."""
 GUESSED_INTERVAL = 200
 """The assumed number of writes per compaction, if the system config states none. Too low a guess triggers none."""
 LONG_INTERVAL = 1000
@@ -100,7 +100,7 @@ class Load:
 
         The background readers also read a sample of the writes that this round has put at risk.
         """
-        self._clients.review(self._since_s)
+        self._clients.queue_spot_checks(self._since_s)
         read = self._clients.workload.read
         running_nodes = filter(self._cluster.is_running, map(self._cluster.resolve, nodes))
         for node in self._cluster.backend.state.with_clients(running_nodes):
@@ -211,7 +211,7 @@ class BackgroundClients:
         self._latency_s = 0.0
         self._is_measured = False
         """Whether the latency is known, which the fast clients need."""
-        self._to_review: dict[str, Iterator[str]] = {}
+        self._spot_checks: dict[str, Iterator[str]] = {}
         self._running: dict[_Group, ClientGroup] = {}
         self._mix = _Mix()
         self.nodes = backend.state.with_clients(backend.nodes)
@@ -230,21 +230,21 @@ class BackgroundClients:
 
     def restart(self) -> None:
         """Replace all clients, which a recovery phase may have stopped."""
-        self._follow_mix(restarts=lambda _: True)
+        self._apply_mix(restarts=lambda _: True)
 
     @contextlib.contextmanager
     def mixed(self, **changes: Any) -> Iterator[None]:
         """Change which clients run until the block ends. `changes` sets `slow`, `fast` or `read_only` of `_Mix`."""
         previous = self._mix
         self._mix = previous._replace(**changes)
-        self._follow_mix()
+        self._apply_mix()
         try:
             yield
         finally:
             self._mix = previous
-            self._follow_mix()
+            self._apply_mix()
 
-    def follow_latency(self) -> None:
+    def adapt_timeout(self) -> None:
         """Derive the fast clients' timeout from the recent write latency, and start them with it.
 
         Later calls restart them only if it has halved or doubled. A timeout that is too short adds to an overload.
@@ -260,9 +260,9 @@ class BackgroundClients:
         self._is_measured = True
         self.timeout_s = timeout_s
         self._backend.client_timeouts_s[self._reader] = 2 * timeout_s
-        self._follow_mix(restarts=lambda group: group.is_fast)
+        self._apply_mix(restarts=lambda group: group.is_fast)
 
-    def _follow_mix(self, restarts: Callable[[_Group], bool] = lambda _: False) -> None:
+    def _apply_mix(self, restarts: Callable[[_Group], bool] = lambda _: False) -> None:
         wanted = list(self._groups())
         for group in list(self._running):
             if restarts(group) or group not in wanted:
@@ -327,7 +327,7 @@ class BackgroundClients:
         read_copy = self.workload.read_copy
         if read_copy is None or not backend.supports("workload"):
             return
-        with self.keys.at_rest(since_s) as keys:
+        with self.keys.frozen(since_s) as keys:
             has_batches = len(keys) > 1 and backend.supports(read_copy(keys).function)
             size = COMPARED_IN_BATCH if has_batches else 1
             chosen = self._sample(keys[1:], requests * (COMPARED_IN_BATCH if has_batches else COMPARED_ONE_BY_ONE))
@@ -339,7 +339,7 @@ class BackgroundClients:
                     if not self.call(node, read).ok:
                         break
 
-    def review(self, since_s: float) -> None:
+    def queue_spot_checks(self, since_s: float) -> None:
         """Queue a sample of keys that are no longer written for each node's readers to verify.
 
         The sample favours keys that the writers have stopped using since `since_s`.
@@ -347,7 +347,7 @@ class BackgroundClients:
         retired_s = self.keys.retired_s.copy()
         recent = [key for key, at_s in retired_s.items() if at_s >= since_s]
         keys = [*self._sample(recent, RECENT_READS), *self._sample(list(retired_s), OLDER_READS)]
-        self._to_review = {node: iter(keys) for node in self.nodes}
+        self._spot_checks = {node: iter(keys) for node in self.nodes}
 
     def _sample(self, keys: list[str], most: int) -> list[str]:
         return self._rng.sample(keys, min(most, len(keys)))
@@ -363,12 +363,12 @@ class BackgroundClients:
         return self.keys.writer(value_bytes) if self.workload.write else self.workload_client()
 
     def _reader_on(self, node: str) -> ClientGenerator:
-        """Yield reads of the newest write. After each success, also read one of the keys chosen by `review`."""
+        """Yield reads of the newest write. After each success, also read one key from `queue_spot_checks`."""
         read = self.workload.read
         while read:
             # Choose the key at send time. One chosen before the pause would be too old to expose a slight lag.
             newest = yield lambda: read(self.keys.newest)
             if not newest.ok:
                 continue
-            if key := next(self._to_review.get(node, iter(())), None):
+            if key := next(self._spot_checks.get(node, iter(())), None):
                 yield read(key)

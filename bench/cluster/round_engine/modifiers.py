@@ -21,11 +21,11 @@ ELECTIONS_UNTIL_NEEDED = 3
 
 Place = Literal["start", "first", "any", "last"]
 """Where in a case a round runs."""
-Around = Callable[[RoundCluster, RoundContext], Iterator[None]]
+Wrapper = Callable[[RoundCluster, RoundContext], Iterator[None]]
 
 
 class Modifier(NamedTuple):
-    function: Around
+    function: Wrapper
     needs: tuple[str, ...]
     weight: int
     places: tuple[Place, ...]
@@ -42,14 +42,14 @@ MODIFIERS: dict[str, Modifier] = {}
 
 def modifier(
     *needs: str, weight: int = 1, places: tuple[Place, ...] = ("first", "any", "last")
-) -> Callable[[Around], Around]:
+) -> Callable[[Wrapper], Wrapper]:
     """Register a generator as a modifier: extra faults or load around a round, which runs at the ``yield``.
 
     `needs` are the required capabilities, and `weight` is the relative frequency in a search. The modifier applies only
     to rounds whose `place` is in `places`.
     """
 
-    def declare(function: Around) -> Around:
+    def declare(function: Wrapper) -> Wrapper:
         MODIFIERS[function.__name__] = Modifier(function, needs, weight, places)
         return function
 
@@ -130,7 +130,7 @@ def then_snapshot(cluster: RoundCluster, context: RoundContext) -> Iterator[None
     This finds a node that keeps uncommitted entries when it installs a snapshot, as in scylladb#9551.
     """
     yield
-    node = _most_disturbed(cluster, context)
+    node = _most_faulty_node(cluster, context)
     if not cluster.has_majority(node):
         cluster.end_faults()
         context.partition(node)
@@ -151,7 +151,7 @@ def _heal_and_catch_up(cluster: RoundCluster, context: RoundContext) -> None:
     cluster.wait(ELECTIONS_UNTIL_NEEDED * context.election_s, have_caught_up if cluster.supports("leader") else None)
 
 
-def _most_disturbed(cluster: RoundCluster, context: RoundContext) -> str:
+def _most_faulty_node(cluster: RoundCluster, context: RoundContext) -> str:
     """Return the node with the most active faults. If none is active, count all faults of this round."""
     active = [target for injection in cluster.injector.active() for target in injection.targets]
     began = (record for record in select(cluster.timeline, FaultBegan) if record.at_s >= context.began_s)

@@ -49,7 +49,7 @@ WARM_UP_WRITES = 3
 VIEWS_MARGIN_S = 1.0
 """A margin, because a wait rounds the recovery time of nodes and links, and the checker does not."""
 STOPPED_AT_VIOLATION = "the run stopped at its violation"
-SHORT_SETTLING_ELECTIONS = 3
+SHORT_HEAL_ELECTIONS = 3
 """The time for a healed cluster to resume service, in elections, if a longer wait would prove nothing new."""
 
 
@@ -86,9 +86,9 @@ class RoundRunner:
         clients.restart()
         try:
             self._cluster.wait_until(lambda: writes, "the new cluster acknowledges a write")
-            clients.follow_latency()
+            clients.adapt_timeout()
             self._cluster.wait_for_writes(WARM_UP_WRITES * len(clients.nodes))
-            clients.follow_latency()
+            clients.adapt_timeout()
         except WaitTimeoutError as error:
             advice = "check the client and the nodes' logs, or raise --timeout-scale"
             problem = f"{error.problem} ({self._describe_start()}); {advice}"
@@ -117,13 +117,13 @@ class RoundRunner:
             if why_stop:
                 why_skipped = why_stop
                 break
-            missed = self.run(planned, rounds[planned.name])
-            if missed or self.why_not_serving:
+            problem = self.run(planned, rounds[planned.name])
+            if problem or self.why_not_serving:
                 self._fail_fast.check()
             else:
                 self._fail_fast.check_if_due()
             why_stop = self.why_not_serving
-            if self._verdict and (self._is_decided(bool(missed)) or body.repeat > 1):
+            if self._verdict and (self._should_stop(bool(problem)) or body.repeat > 1):
                 why_stop = f"the run was already {self._verdict}"
         if not why_stop:
             # The recovery phase reads a node's own copy only if statuses show that the node has caught up.
@@ -135,7 +135,7 @@ class RoundRunner:
     @property
     def _verdict(self) -> Verdict | None:
         """The verdict of the worst violation so far, if there is one."""
-        return next((found.verdict for found in self._fail_fast.violations), None)
+        return next((violation.verdict for violation in self._fail_fast.violations), None)
 
     # The decisions that a subclass may override
 
@@ -145,11 +145,11 @@ class RoundRunner:
         repeatable = body.rounds[1:] if self._backend.state.is_forming else body.rounds
         return body.rounds + repeatable * (body.repeat - 1)
 
-    def _is_decided(self, _is_incomplete: bool, /) -> bool:
+    def _should_stop(self, _is_incomplete: bool, /) -> bool:
         """Return whether the violations so far make further rounds useless."""
         return self._verdict is Verdict.INVALID
 
-    def _settles_briefly(self, is_incomplete: bool) -> bool:
+    def _shortens_heal_wait(self, is_incomplete: bool) -> bool:
         """Return whether to shorten the wait for recovery after a round, because the run has already failed."""
         return is_incomplete and self._fail_fast.has_failed and self._verdict is not Verdict.CRASH
 
@@ -189,28 +189,28 @@ class RoundRunner:
         starts_nodes = self._backend.state.is_forming
         context = RoundContext(cluster, planned, round_.declared_needs, self._tried_points[planned.name])
         cluster.annotate(f"the round `{planned.pair}` begins")
-        missed = STOPPED_AT_VIOLATION
-        self._fail_fast.open_round = lambda: self._end_of(context, missed)
+        problem = STOPPED_AT_VIOLATION
+        self._fail_fast.open_round = lambda: self._end_record(context, problem)
         try:
             with self._backend.processes.supervised():
-                missed = self._call(round_, context)
-                if missed:  # A wait that has timed out may have proven an outage.
+                problem = self._run_with_modifier(round_, context)
+                if problem:  # A wait that has timed out may have proven an outage.
                     self._fail_fast.check()
-                self._settle(planned.name, context.began_s, is_short=self._settles_briefly(bool(missed)))
+                self._heal_and_wait(planned.name, context.began_s, is_short=self._shortens_heal_wait(bool(problem)))
         except FailFastError:
-            self._backend.timeline.record(self._end_of(context, missed))
+            self._backend.timeline.record(self._end_record(context, problem))
             raise
         except KeyboardInterrupt:
-            self._backend.timeline.record(self._end_of(context, missed and "it was interrupted"))
+            self._backend.timeline.record(self._end_record(context, problem and "it was interrupted"))
             raise
         finally:
             self._fail_fast.open_round = None
-        self._backend.timeline.record(self._end_of(context, missed))
+        self._backend.timeline.record(self._end_record(context, problem))
         if starts_nodes and not self.why_not_serving:
             self._warm_up()
-        return missed
+        return problem
 
-    def _call(self, round_: Round, context: RoundContext) -> str:
+    def _run_with_modifier(self, round_: Round, context: RoundContext) -> str:
         """Call the round's function under its modifier, and return why it did not complete, or ""."""
         cluster = self._cluster
 
@@ -219,12 +219,12 @@ class RoundRunner:
             return False
 
         try:
-            with ExitStack() as around:
+            with ExitStack() as stack:
                 if cluster.supports("file_syscalls"):
-                    around.enter_context(cluster.watch_files(collect))
+                    stack.enter_context(cluster.watch_files(collect))
                 if context.planned.modifier:
                     modifier = contextmanager(MODIFIERS[context.planned.modifier].function)
-                    around.enter_context(modifier(cluster, context))
+                    stack.enter_context(modifier(cluster, context))
                 round_.run(cluster, context)
         except BaseException as raised:
             error = without_pytest(raised)
@@ -233,23 +233,23 @@ class RoundRunner:
             if failed := _assertion_before(raised):
                 self._record_failure(context, failed)
                 raise failed from None
-            if missed := _why_missed(error):
-                return missed
+            if problem := _why_incomplete(error):
+                return problem
             self._record_failure(context, error)
             raise
         return ""
 
     def _record_failure(self, context: RoundContext, error: Exception) -> None:
         why = "its assertion failed" if isinstance(error, AssertionError) else f"it raised {type(error).__name__}"
-        self._backend.timeline.record(self._end_of(context, why))
+        self._backend.timeline.record(self._end_record(context, why))
         self._record_stop(f"in {context.planned.name}, {why}", StopCause.ERROR)
 
-    def _end_of(self, context: RoundContext, missed: str) -> RoundEnded:
+    def _end_record(self, context: RoundContext, problem: str) -> RoundEnded:
         return RoundEnded(
             self._cluster.now_s,
             since_s=context.began_s,
             round=replace(context.planned, point=context.crash_points.chosen),
-            missed=missed,
+            missed=problem,
             points=tuple(sorted(context.crash_points.seen)),
             observations=tuple(context.observations.items()),
             needs=tuple(sorted(context.needs)),
@@ -257,7 +257,7 @@ class RoundRunner:
             failovers_s=tuple(context.failovers_s),
         )
 
-    def _settle(self, name: str, began_s: float, *, is_short: bool) -> None:
+    def _heal_and_wait(self, name: str, began_s: float, *, is_short: bool) -> None:
         """Heal all faults after the round `name`, wait until every node serves, and read. Sets `why_not_serving`."""
         backend = self._backend
         backend.check_clients()
@@ -268,18 +268,18 @@ class RoundRunner:
         backend.deferred_start.finish()
         membership = backend.membership()
         members = [node for node in membership.members if not membership.was_asked_to_leave(node, backend.now_s)]
-        timeout_s = SHORT_SETTLING_ELECTIONS * self._cluster.election_s if is_short else None
+        timeout_s = SHORT_HEAL_ELECTIONS * self._cluster.election_s if is_short else None
         try:
             has_written = self._cluster.writes_condition(1)
-            self._wait_until_back(backend.state.with_clients(members), timeout_s)
+            self._wait_until_rejoined(backend.state.with_clients(members), timeout_s)
             if backend.supports("workload"):
                 self._cluster.wait_until(has_written, "the healed cluster serves", timeout_s)
             self._wait_until_views_agree()
         except WaitTimeoutError as error:
             self.why_not_serving = f"after {name}, the bench {error.problem}"
             return
-        self._clients.follow_latency()
-        self._clients.review(began_s)
+        self._clients.adapt_timeout()
+        self._clients.queue_spot_checks(began_s)
         if missing := sorted({*backend.processes.reap(), *self._cluster.others(*members)}):
             self.why_not_serving = f"after {name}, the cluster may lack {listed(missing)}"
             return
@@ -293,7 +293,7 @@ class RoundRunner:
             timeout_s = (recovery_deadline_s(settings) + VIEWS_MARGIN_S) / settings.wait_factor
             self._cluster.wait_until(lambda: not differing_views(backend), "the nodes' views agree", timeout_s)
 
-    def _wait_until_back(self, nodes: Sequence[str], timeout_s: float | None) -> None:
+    def _wait_until_rejoined(self, nodes: Sequence[str], timeout_s: float | None) -> None:
         """Wait until each node serves, or follows a leader if only leaders serve, or has exited for good."""
         cluster = self._cluster
         has_written = {node: cluster.writes_condition(1, node) for node in nodes}
@@ -312,7 +312,7 @@ class RoundRunner:
             cluster.wait(cluster.election_s / 2, until=cluster.writes_condition(10))
 
 
-def _why_missed(error: Exception) -> str:
+def _why_incomplete(error: Exception) -> str:
     """Return the message of an error that only leaves a round incomplete, such as a timeout, or "" for any other."""
     if isinstance(error, WaitTimeoutError):
         return error.problem
