@@ -57,7 +57,7 @@ def split_brain(cluster: Cluster, followers: int, direction: str, mode: Mode) ->
     outgoing = cuts.one_way(leader_side, other_side)
     incoming = cuts.one_way(other_side, leader_side)
     links = {"both_ways": outgoing | incoming, "nothing_out": outgoing, "nothing_in": incoming}[direction]
-    early = name_led_by(cluster, old, "early")
+    early = key_led_by(cluster, old, "early")
 
     with cluster.network.cutting(links, mode=mode):
         responses = [cluster.send(old, cluster.new_write(early, "lost"))]
@@ -94,7 +94,7 @@ def write_on_leader(cluster: Cluster, prefix: str, among: Sequence[str] | None =
     return cluster.wait_until(attempt, f"a leader acknowledges the write of {prefix}")
 
 
-def name_led_by(cluster: Cluster, leader: str, prefix: str) -> str:
+def key_led_by(cluster: Cluster, leader: str, prefix: str) -> str:
     """Return a key that starts with `prefix` and, in a sharded system, belongs to a shard that `leader` leads."""
     if cluster.supports("one_leader"):
         return prefix

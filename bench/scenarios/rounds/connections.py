@@ -39,7 +39,7 @@ def power_cycle(cluster: Cluster, context: RoundContext) -> None:
         cluster.begin(PowerLoss((node,)))
     cluster.wait_for_writes(on=cluster.others(node))
     cluster.start(node, wait=False)
-    wait_until_it_takes_part(cluster, context, node)
+    wait_until_rejoined(cluster, context, node)
 
 
 # The weight puts it early in a search, because it takes minutes to prove that a node never dials again.
@@ -59,7 +59,7 @@ def forgotten_connections(cluster: Cluster, context: RoundContext) -> None:
     cluster.begin(Strand(sources=(node,), forever=True))
     cluster.wait(2 * context.election_s)
     cluster.network.heal(only=Strand)  # They stay silent, and deadlines now allow for the nodes' timeouts.
-    wait_until_it_takes_part(cluster, context, node)
+    wait_until_rejoined(cluster, context, node)
     cluster.begin(Reset(sources=(node,)))  # A silent connection in a pool would disturb the next round.
 
 
@@ -99,7 +99,7 @@ def one_port_dies(cluster: Cluster, context: RoundContext) -> None:
         cluster.network.heal(only=Cut)
 
 
-def wait_until_it_takes_part(cluster: Cluster, context: RoundContext, node: str) -> None:
+def wait_until_rejoined(cluster: Cluster, context: RoundContext, node: str) -> None:
     """Wait until `node` has caught up and serves writes or follows a leader, and report that to `context.observe`."""
     all_serve = context.load.all_serve
     has_written = cluster.writes_condition(1, on=node)

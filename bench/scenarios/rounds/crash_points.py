@@ -24,7 +24,7 @@ from bench.api import (
     WaitTimeoutError,
     fault_round,
 )
-from bench.scenarios.rounds.observations import COMPACTION_DELAY_S, GETS_SNAPSHOT, Lag
+from bench.scenarios.rounds.observations import COMPACTION_DELAY_S, GETS_SNAPSHOT, LaggingNode
 
 FAULTS_AT_POINTS: dict[str, Callable[[str], Kill | PowerLoss | FullDisk]] = {
     "kill": Kill,
@@ -43,7 +43,7 @@ IDLE_S = 0.4
 TWO_COMPACTIONS = 2.2
 """Enough writes for two compactions, wherever the last one was. The second removes the files of the first."""
 
-Provoke = Callable[[Callable[[], bool]], None]
+ChangeFiles = Callable[[Callable[[], bool]], None]
 """Makes a node change its files, until the given condition holds or the phase is over."""
 
 
@@ -64,8 +64,8 @@ class CrashPointTrigger:
         self._previous_kind = ""
         self._has_fired = False
 
-    def spring(self, provoke: Provoke, prepare: Callable[[], object] | None = None) -> None:
-        """Call `provoke` to make the node change its files, and inject the fault at one of those syscalls.
+    def inject(self, change_files: ChangeFiles, prepare: Callable[[], object] | None = None) -> None:
+        """Call `change_files` to make the node change its files, and inject the fault at one of those syscalls.
 
         The first attempt picks a new crash point at random, and the second picks the least tried one.
 
@@ -78,7 +78,7 @@ class CrashPointTrigger:
             if prepare:
                 prepare()
             with cluster.watch_files(self._selects, self._fire, after=after, needs=[self._fault]):
-                provoke(lambda: self._has_fired)
+                change_files(lambda: self._has_fired)
                 # A node may serve again while it still changes its files in the background.
                 cluster.wait(self._context.election_s, until=lambda: self._has_fired)
             if self._has_fired or not self._points.seen:
@@ -149,7 +149,7 @@ def kill_while_serving(cluster: Cluster, context: RoundContext, fault: str) -> N
     if context.chance(0.3):
         sides = sides.sharing_leader()
     trigger = CrashPointTrigger(cluster, context, sides.shared[0], fault)
-    trigger.spring(lambda has_fired: context.load.compact(TWO_COMPACTIONS, until=has_fired))
+    trigger.inject(lambda has_fired: context.load.compact(TWO_COMPACTIONS, until=has_fired))
     context.continue_without(sides.near)
 
 
@@ -162,7 +162,7 @@ def kill_while_starting(cluster: Cluster, context: RoundContext, fault: str) -> 
     context.load.compact(context.rng.choice((0, 0, 1.3, 5)))
     node = sides.shared[0]
     trigger = CrashPointTrigger(cluster, context, node, fault)
-    trigger.spring(lambda has_fired: rejoin(cluster, node, has_fired), prepare=lambda: cluster.begin(Kill(node)))
+    trigger.inject(lambda has_fired: rejoin(cluster, node, has_fired), prepare=lambda: cluster.begin(Kill(node)))
     context.continue_without(sides.near)
 
 
@@ -182,8 +182,8 @@ def kill_while_catching_up(cluster: Cluster, context: RoundContext, fault: str) 
         rejoin(cluster, node, has_fired)
 
     trigger = CrashPointTrigger(cluster, context, node, fault)
-    lags: list[Lag] = []
-    trigger.spring(catch_up, prepare=lambda: lags.append(fall_behind(cluster, context, node)))
+    lags: list[LaggingNode] = []
+    trigger.inject(catch_up, prepare=lambda: lags.append(fall_behind(cluster, context, node)))
     if fault == "power_loss" and context.chance(0.75, "reset"):
         # Otherwise the leader may wait for the snapshot transfer to time out, which delays the test.
         cluster.begin(Reset(sources=(node,)))
@@ -204,13 +204,13 @@ def power_loss_when_idle(cluster: Cluster, context: RoundContext) -> None:
     node = context.divide().shared[0]
     changes_s: list[float] = []
 
-    def note_change(caller: str, call: FileSyscall) -> bool:
+    def record_change(caller: str, call: FileSyscall) -> bool:
         if caller == node and call.kind != "sync":
             changes_s.append(cluster.now_s)
         return False
 
     lag = fall_behind(cluster, context, node)
-    with context.load.only_reading(), cluster.watch_files(note_change, needs=["power_loss"]):
+    with context.load.only_reading(), cluster.watch_files(record_change, needs=["power_loss"]):
         cluster.wait(context.load.timeout_s)
         context.partition()
         cluster.wait_until(lambda: changes_s, GETS_SNAPSHOT, 2 + 3 * context.election_s)
@@ -231,7 +231,7 @@ def kill_all_while_compacting(cluster: Cluster, context: RoundContext) -> None:
     context.partition(sides.far)
     cluster.wait_for_writes()
     trigger = CrashPointTrigger(cluster, context, sides.leader, "kill")
-    trigger.spring(lambda has_fired: context.load.compact(TWO_COMPACTIONS, until=has_fired))
+    trigger.inject(lambda has_fired: context.load.compact(TWO_COMPACTIONS, until=has_fired))
     cluster.begin(Kill(cluster.nodes))
     up_to_date = [*sides.shared, *sides.near[1:]]  # They could hide what the leader has lost.
     context.partition(up_to_date[: len(sides.far)])
@@ -241,7 +241,7 @@ def kill_all_while_compacting(cluster: Cluster, context: RoundContext) -> None:
     cluster.wait_for_writes()
 
 
-def fall_behind(cluster: Cluster, context: RoundContext, node: str, restart_chance: float = 0.25) -> Lag:
+def fall_behind(cluster: Cluster, context: RoundContext, node: str, restart_chance: float = 0.25) -> LaggingNode:
     """Cut `node` off until the others have compacted the entries that it lacks. The cut stays active.
 
     With the probability `restart_chance`, the others then restart. The result detects whether `node` gets a snapshot.
@@ -256,7 +256,7 @@ def fall_behind(cluster: Cluster, context: RoundContext, node: str, restart_chan
     if context.chance(restart_chance, "kill", "restart"):  # Some systems keep compacted entries in memory.
         cluster.begin(Kill(tuple(others)))
         cluster.start(others, wait=False)
-    lag = Lag(cluster, context, node, since_s)
+    lag = LaggingNode(cluster, context, node, since_s)
     cluster.wait_for_writes()  # The log must not end at a snapshot, or the node's own could have the same index.
     return lag
 

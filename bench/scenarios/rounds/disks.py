@@ -42,7 +42,7 @@ def torn_write(cluster: Cluster, context: RoundContext) -> None:
         cluster.wait(load.timeout_s, until=lambda: not cluster.armed())
 
 
-def harm_disk(cluster: Cluster, context: RoundContext, fault: FullDisk | FailedFsync) -> None:
+def run_disk_fault(cluster: Cluster, context: RoundContext, fault: FullDisk | FailedFsync) -> None:
     """Inject `fault`, and write for up to 3 s until it hits. Then repair the disk, and make its node lead."""
     node = fault.node
     cluster.begin(fault)
@@ -72,7 +72,7 @@ def full_disk(cluster: Cluster, context: RoundContext, victim: str) -> None:
     This finds a node that ignores a failed write, or does not recover once there is space again.
     """
     node = choose_victim(context, victim)
-    harm_disk(cluster, context, FullDisk(node))
+    run_disk_fault(cluster, context, FullDisk(node))
 
 
 @fault_round(needs=["failed_fsync", "cut"], each=VICTIMS, sources="PostgreSQL's fsyncgate, ZOOKEEPER-2247")
@@ -82,7 +82,7 @@ def failed_fsync(cluster: Cluster, context: RoundContext, victim: str) -> None:
     The data of that fsync is lost. This finds a node that ignores the error, or trusts a second fsync.
     """
     node = choose_victim(context, victim)
-    harm_disk(cluster, context, FailedFsync(node))
+    run_disk_fault(cluster, context, FailedFsync(node))
 
 
 @fault_round(needs=["slow_disk", "cut"], each=VICTIMS, sources="hashicorp/raft#503, etcd#13527, ZOOKEEPER-2201")

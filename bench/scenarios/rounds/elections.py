@@ -21,7 +21,7 @@ from bench.scenarios.rounds.observations import highest_term, requests_to, statu
 ELECTS = ("cut", "leader", "one_leader")
 
 
-def wait_for_victory(cluster: Cluster, context: RoundContext, among: Sequence[str]) -> str:
+def wait_for_winner(cluster: Cluster, context: RoundContext, among: Sequence[str]) -> str:
     """Wait up to four election times until one of `among` claims to lead, even before a commit, and return it."""
 
     def find_winner() -> str | None:
@@ -71,7 +71,7 @@ def two_votes(cluster: Cluster, context: RoundContext, *, loses_power: bool = Fa
     if loses_power:
         cluster.wait_until(lambda: not cluster.armed(), "the trigger fires", 3 * context.election_s)
     else:
-        first = wait_for_victory(cluster, context, near)
+        first = wait_for_winner(cluster, context, near)
         context.load.burst(first, 4)  # Its log must differ from the rival's.
         context.hard_stop(voters)
 
@@ -158,7 +158,7 @@ def late_append(cluster: Cluster, context: RoundContext) -> None:
         load.burst(successors[0], 2)
         cluster.wait(load.timeout_s)
     context.partition(late, successors)
-    wait_for_victory(cluster, context, [leader])
+    wait_for_winner(cluster, context, [leader])
     cluster.wait_for_writes(1)
     was_deposed = has_stepped_down or successors or highest_term(cluster, [leader]) > old_term
     context.observe("the leader loses and regains leadership", bool(was_deposed))
@@ -248,7 +248,7 @@ def interrupted_handover(cluster: Cluster, context: RoundContext) -> None:
         away = context.rng.choice((old, new))
     else:
         context.partition(old)
-        away = wait_for_victory(cluster, context, cluster.others(old))
+        away = wait_for_winner(cluster, context, cluster.others(old))
     context.partition(away)
     cluster.network.heal(only=Delay)
     has_begun = not is_transfer or bool(unrefused_requests(cluster, old, context.began_s))

@@ -2,21 +2,21 @@
 
 from bench.api import Cluster, Kill, Link, Mode, RoundContext, Sides, cuts, fault_round
 from bench.scenarios.rounds.crash_points import fall_behind
-from bench.scenarios.rounds.elections import cut_at_vote, wait_for_victory
-from bench.scenarios.rounds.observations import COMPACTION_DELAY_S, has_tail
+from bench.scenarios.rounds.elections import cut_at_vote, wait_for_winner
+from bench.scenarios.rounds.observations import COMPACTION_DELAY_S, has_uncommitted
 
 LARGE_VALUE = 9000
 """A value size in bytes. A few such values take noticeable time on a bandwidth-limited link."""
 
 
-def leave_tail(cluster: Cluster, context: RoundContext) -> Sides:
+def leave_uncommitted(cluster: Cluster, context: RoundContext) -> Sides:
     """Cut the leader's side off with uncommitted entries, wait for a new leader, and return the `Sides` of the cut."""
     sides = context.divide()
     context.partition(sides.near)
     cut_s = cluster.now_s
     context.load.burst(sides.leader)
     context.wait_for_failover(sides.near)
-    context.observe("the old leader has uncommitted entries", has_tail(cluster, context, sides.leader, cut_s))
+    context.observe("the old leader has uncommitted entries", has_uncommitted(cluster, context, sides.leader, cut_s))
     return sides
 
 
@@ -26,7 +26,7 @@ def conflicting_tails(cluster: Cluster, context: RoundContext) -> None:
 
     The node must replace those entries with the new leader's, both in memory and on its disk.
     """
-    old = leave_tail(cluster, context).leader
+    old = leave_uncommitted(cluster, context).leader
     context.partition()
     cluster.wait_for_writes(10)
     if context.chance(0.5, "kill", "restart"):
@@ -40,7 +40,7 @@ def longer_log(cluster: Cluster, context: RoundContext) -> None:
 
     The later term must win. This finds voters that compare only the length of the logs.
     """
-    sides = leave_tail(cluster, context)
+    sides = leave_uncommitted(cluster, context)
     majority = sides.shared + sides.far
     new = context.choose_leader(majority)
     majority.sort(key=lambda node: node != new)
@@ -71,14 +71,14 @@ def figure_8(cluster: Cluster, context: RoundContext) -> None:
         if context.chance(0.75):  # A status may come too late. But without pre-vote, a voter's own campaign syncs too.
             cluster.wait(context.election_s / 4)
             cut_at_vote(cluster, far, voters)
-        wait_for_victory(cluster, context, far)
+        wait_for_winner(cluster, context, far)
         context.partition(near, far)
-    context.observe("the old leader has uncommitted entries", has_tail(cluster, context, leader, cut_s))
+    context.observe("the old leader has uncommitted entries", has_uncommitted(cluster, context, leader, cut_s))
 
     # The new term's entry comes last.
     with cluster.network.bandwidth_limited(cuts.one_way(near, voters), rate_kib_s=400):
         context.partition(far)
-        wait_for_victory(cluster, context, near)
+        wait_for_winner(cluster, context, near)
         cluster.wait(context.rng.uniform(0.2, 0.6), until=cluster.writes_condition(1))
         context.continue_without(sides.near)
     context.observe("the rival wins again", context.choose_leader(voters + far) in far)

@@ -16,14 +16,14 @@ from bench.api import (
     Transfer,
     fault_round,
 )
-from bench.scenarios.rounds.connections import wait_until_it_takes_part
+from bench.scenarios.rounds.connections import wait_until_rejoined
 from bench.scenarios.rounds.observations import COMPACTION_DELAY_S, unrefused_requests
 
-IDLE_WAITS = 1.75
+ADMIN_TIMEOUTS = 1.75
 """The wait for an admin request, in default timeouts. Admin requests have twice the liveness deadline of writes."""
 
 
-def insist(cluster: Cluster, context: RoundContext, succeeds: Callable[[], bool], what: str) -> None:
+def retry_admin_request(cluster: Cluster, context: RoundContext, succeeds: Callable[[], bool], what: str) -> None:
     """Retry `succeeds`, which sends an admin request, until it returns True: first under load, then without.
 
     Raises WaitTimeoutError with `what` once the failures have lasted long enough to count as an outage.
@@ -37,7 +37,7 @@ def insist(cluster: Cluster, context: RoundContext, succeeds: Callable[[], bool]
 
     if not cluster.wait(3 * context.election_s, until=try_once):
         with context.load.paused():
-            cluster.wait_until(try_once, what, IDLE_WAITS * cluster.default_timeout_s)
+            cluster.wait_until(try_once, what, ADMIN_TIMEOUTS * cluster.default_timeout_s)
 
 
 def request_until_done(cluster: Cluster, context: RoundContext, request: Join | Leave, away: str) -> None:
@@ -46,7 +46,7 @@ def request_until_done(cluster: Cluster, context: RoundContext, request: Join | 
     def succeeds() -> bool:
         return cluster.client(context.choose_leader(cluster.others(away))).call(request).ok
 
-    insist(cluster, context, succeeds, f"a leader accepts the request to {request.function}")
+    retry_admin_request(cluster, context, succeeds, f"a leader accepts the request to {request.function}")
 
 
 @fault_round(needs=["cut", "leave"], sources="redisraft#17, NuRaft#67, canonical/raft#250", place="last", weight=2)
@@ -117,7 +117,7 @@ def replaced_member(cluster: Cluster, context: RoundContext, member: str) -> Non
         # A node that cannot start outside the cluster must stay removed, or its exit would count as a member's.
         cluster.wait_until(lambda: cluster.status(node), f"the empty {node} responds")
     request_until_done(cluster, context, Join(node), node)
-    wait_until_it_takes_part(cluster, context, node)
+    wait_until_rejoined(cluster, context, node)
     context.let_lead(node)
 
 
@@ -150,7 +150,7 @@ def leadership_transfer(cluster: Cluster, context: RoundContext, target: str) ->
                 cluster.client(old).transfer(next(followers))
             return bool(cluster.wait(context.election_s, until=lambda: not cluster.leads(old)))
 
-        insist(cluster, context, has_handed_over, "the leader hands over")
+        retry_admin_request(cluster, context, has_handed_over, "the leader hands over")
         context.observe("the target takes over", context.choose_leader() == new)
     context.load.read_on(old)
     cluster.wait_for_writes(10)

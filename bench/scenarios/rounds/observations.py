@@ -58,7 +58,7 @@ def file_syscalls(context: RoundContext, nodes: Collection[str], since_s: float)
     return [call for at_s, node, call in context.file_syscalls if at_s >= since_s and node in nodes]
 
 
-def has_tail(cluster: Cluster, context: RoundContext, node: str, since_s: float) -> bool:
+def has_uncommitted(cluster: Cluster, context: RoundContext, node: str, since_s: float) -> bool:
     """Return whether a node that has lacked a majority since `since_s` has uncommitted entries.
 
     Either its status says so, or it has synced a file, left writes open and acknowledged none. May wait up to 0.75 s.
@@ -72,7 +72,7 @@ def has_tail(cluster: Cluster, context: RoundContext, node: str, since_s: float)
     return has_synced and not has_acknowledged and bool(open_writes(cluster, context, node, since_s))
 
 
-class Lag:
+class LaggingNode:
     """A detector of whether `node` catches up by installing a snapshot.
 
     Create it while the node is still cut off, and has missed at least two compactions since `since_s`.

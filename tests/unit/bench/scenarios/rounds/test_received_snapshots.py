@@ -6,7 +6,7 @@ import pytest
 
 from bench.api import FileSyscall
 from bench.backends.live.log import reports_received_snapshot
-from bench.scenarios.rounds.observations import Lag
+from bench.scenarios.rounds.observations import LaggingNode
 
 
 @pytest.mark.parametrize(
@@ -56,6 +56,6 @@ def test_a_silent_node_must_skip_to_the_snapshot_of_a_peer(
 
     cluster = Mock(now_s=2, others=lambda _: ["n1"])
     context = Mock(received_snapshots=lambda _: 0, file_syscalls=[(1, "n1", snapshot(name, 1)) for name in on_peer])
-    lag = Lag(cluster, context, "n2", since_s=0)
+    lag = LaggingNode(cluster, context, "n2", since_s=0)
     context.file_syscalls += [(3, "n2", snapshot(name, 3)) for name in on_node]
     assert lag.got_snapshot() == is_received
