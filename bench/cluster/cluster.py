@@ -358,7 +358,7 @@ class Cluster:
         """Resume the paused nodes among `nodes`."""
         names = self._resolve_alive(nodes)
         self.injector.heal(names, lambda fault: isinstance(fault, Pause))
-        return _in_form_of(nodes, names)
+        return _name_or_list(nodes, names)
 
     def start(self, nodes: Nodes, *, wait: bool = True) -> Nodes:
         """Make `nodes` run: start those that are down, resume those that are paused, and repair their disks.
@@ -383,7 +383,7 @@ class Cluster:
             if is_restart:
                 self.backend.state.require("restart")
             await_restarted(self.backend, names)
-        return _in_form_of(nodes, names)
+        return _name_or_list(nodes, names)
 
     def restart(self, nodes: Nodes, *, wipe: bool = False, older: bool = False, without: str = "") -> Nodes:
         """Kill those of `nodes` that are up, and then `start` all of them.
@@ -401,7 +401,7 @@ class Cluster:
         elif alive := tuple(filter(self.backend.processes.exists, names)):
             self.injector.begin(Kill(alive), must_hit=False)  # A node may exit by itself just before the kill.
         self.start(names)
-        return _in_form_of(nodes, names)
+        return _name_or_list(nodes, names)
 
     def clock_offset(self, node: str, **offset: float) -> AbstractContextManager[object]:
         """Move the wall clock of `node` until the block ends, as in ``with cluster.clock_offset("n2", hours=1):``.
@@ -456,7 +456,7 @@ class Cluster:
     def _begin_on(self, nodes: Nodes, kind: type[Kill | Shutdown | PowerLoss | Pause]) -> Nodes:
         names = self._resolve_alive(nodes)
         self.begin(kind(names))
-        return _in_form_of(nodes, names)
+        return _name_or_list(nodes, names)
 
     # Requests that are retried until a leader serves them
 
@@ -742,7 +742,7 @@ class Cluster:
         The results go to the history, where the checks see them.
         """
         workload = default_workload(self.backend)
-        RecoveryAttempt(self.backend, workload, new_recovery(self.backend, workload)).read_what_is_served()
+        RecoveryAttempt(self.backend, workload, new_recovery(self.backend, workload)).read_best_effort()
 
     def recover(self) -> None:
         """Stop background clients and applications, heal, wait for convergence, and read back every acknowledged write.
@@ -983,7 +983,7 @@ class Cluster:
         return is_written
 
 
-def _in_form_of(given: Nodes, names: Sequence[str]) -> Nodes:
+def _name_or_list(given: Nodes, names: Sequence[str]) -> Nodes:
     if isinstance(given, str):
         return names[0]
     return list(names)

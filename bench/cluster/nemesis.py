@@ -107,7 +107,7 @@ class Nemesis:
             case DamagedFile(on=None):
                 return self._damaged(action)
             case fault:
-                self._halt_simultaneous_crashes(fault)
+                self._halt_simultaneous_kills(fault)
                 return self._cluster.injector.during(fault, self._resolve)
 
     @contextmanager
@@ -124,10 +124,10 @@ class Nemesis:
         if any(op.ok and op.request.access is Access.WRITE for op in later):
             self._cluster.injector.heal(targets, lambda active: isinstance(active, DamagedFile))
 
-    def _halt_simultaneous_crashes(self, action: AnyAction) -> None:
+    def _halt_simultaneous_kills(self, action: AnyAction) -> None:
         """If `action` is the first of several kills at one schedule time, freeze the nodes of all these kills."""
-        crashes = [other for other in self._case.schedule.faults if isinstance(other, Kill) and not other.during_fsync]
-        by_name = [other for other in crashes if ROLES.keys().isdisjoint(other.named())]
+        kills = [other for other in self._case.schedule.faults if isinstance(other, Kill) and not other.during_fsync]
+        by_name = [other for other in kills if ROLES.keys().isdisjoint(other.named())]
         together = [other for other in by_name if other.at_s == action.at_s and not other.on]
         if len(together) > 1 and action is together[0]:
             self._backend.processes.halt([node for other in together for node in other.named()], spare_helpers=True)

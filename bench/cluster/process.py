@@ -91,7 +91,7 @@ class Process(str):
                     return True
             if has_exited:
                 problem = f"{self} exited with status {program.exit_code} while waiting until: {what}"
-                raise WaitTimeoutError(f"{problem}; {last_words(lines)}")
+                raise WaitTimeoutError(f"{problem}; {describe_output(lines)}")
             return False
 
         self._wait(has_line, what, timeout_s)
@@ -121,7 +121,7 @@ class Process(str):
             raise
 
 
-def last_words(lines: Sequence[str]) -> str:
+def describe_output(lines: Sequence[str]) -> str:
     """Describe the output of a program that has exited: the likely error message, then the last lines."""
     if not lines:
         return "it printed nothing"

@@ -39,7 +39,7 @@ def await_restarted(backend: Backend, nodes: Sequence[str]) -> None:
     what = f"{', '.join(intact)} responds after it was started"
     timeout_s = MINORITY_UP_S if may_be_silent else UP_DEADLINE_S
     try:
-        backend.wait_until(lambda: all(_responds_if_it_may(backend, node) for node in intact), what, timeout_s)
+        backend.wait_until(lambda: all(_responds_or_is_down(backend, node) for node in intact), what, timeout_s)
     except WaitTimeoutError as error:
         if isinstance(error, DidNotStartError) or not may_be_silent:
             raise
@@ -51,11 +51,11 @@ def _await_damaged(backend: Backend, node: str) -> None:
     try:
         backend.wait_until(partial(backend.processes.responds, node), f"{node} responds", MINORITY_UP_S)
     except WaitTimeoutError:
-        words = f"{node} did not start with its damaged file, and the run continues without it"
-        backend.timeline.record(Remark(backend.now_s, words))
+        message = f"{node} did not start with its damaged file, and the run continues without it"
+        backend.timeline.record(Remark(backend.now_s, message))
 
 
-def _responds_if_it_may(backend: Backend, node: str) -> bool:
+def _responds_or_is_down(backend: Backend, node: str) -> bool:
     """Return whether the node responds, or a trigger has stopped it again while it started."""
     faults = backend.processes.faults
     try:

@@ -138,8 +138,8 @@ def test_a_node_that_returns_just_after_the_longer_wait_needs_no_restart(
             read(reads)
 
         turn_on(cluster, "n3", "refuses")
-        read = RecoveryAttempt.read_what_is_served
-        monkeypatch.setattr(RecoveryAttempt, "read_what_is_served", return_and_read)
+        read = RecoveryAttempt.read_best_effort
+        monkeypatch.setattr(RecoveryAttempt, "read_best_effort", return_and_read)
 
     assert_outage(run_register(tmp_path, scenario, keys=SHORT_TIMEOUTS), "late", "served only after")
 

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from bench.backends.live.program import LiveProgram
 from bench.backends.live.state import LiveState
-from bench.cluster.process import last_words
+from bench.cluster.process import describe_output
 from bench.core.errors import NodeCrashedError
 from bench.core.timeline import ApplicationStarted, ApplicationStopped
 from bench.systems.program import ProgramProcess
@@ -155,7 +155,7 @@ class LiveApplication(LiveProgram):
         stopped = ApplicationStopped(self._timeline.clock(), self.name, code, by_itself, self.is_finished)
         self._timeline.record(stopped)
         if by_itself and code:
-            self._failure = f"{self.name} {stopped.phrase}; {last_words(self._lines)}"
+            self._failure = f"{self.name} {stopped.phrase}; {describe_output(self._lines)}"
         self._exit_code = code
         self.incarnation = None
 

@@ -40,7 +40,7 @@ REJOIN_INTERVAL_S = 1.0
 """Interval between requests to correct a member's address."""
 MAX_READERS = 8
 """Maximum number of concurrent clients per node that send the final reads."""
-OPTIONAL = ("leader", "members", "one_leader", "identical_nodes", "pause", *RESTART_OF_ALL)
+OPTIONAL_CAPABILITIES = ("leader", "members", "one_leader", "identical_nodes", "pause", *RESTART_OF_ALL)
 """The capabilities on which the recovery checks depend."""
 
 
@@ -54,7 +54,7 @@ class StallError(WaitTimeoutError):
 
 def new_recovery(backend: Backend, workload: Workload, *, precedes_restart: bool = False) -> RecoveryBegan:
     """Return the record of a recovery phase that begins now. With `precedes_restart`, all nodes restart after it."""
-    lacks = [need for need in OPTIONAL if not backend.supports(need)]
+    lacks = [need for need in OPTIONAL_CAPABILITIES if not backend.supports(need)]
     if not all(map(backend.supports, workload.needs)):
         lacks.append("workload")
     functions = tuple(filter(backend.supports, dict.fromkeys(str(kind.function) for kind in workload.request_types)))
@@ -104,12 +104,12 @@ class RecoveryAttempt:
         while True:
             self._converge()
             at_s = backend.now_s
-            table = self._table()
-            rows = [row for row in table.service_rows if row.is_open]
-            self._progress.update((row.subject, row.check) for row in table.service_rows if not row.is_open)
+            checklist = self._checklist()
+            rows = [row for row in checklist.service_rows if row.is_open]
+            self._progress.update((row.subject, row.check) for row in checklist.service_rows if not row.is_open)
             if all(row.subject != CLUSTER or row.check in VIEW_CHECKS for row in rows):
                 unread = {row.subject for row in rows if row.check is RecoveryCheck.READ}
-                self._have_served_all |= set(table.servers) - unread
+                self._have_served_all |= set(checklist.servers) - unread
             if not rows and has_checked_state:
                 return at_s
             if not rows:
@@ -124,53 +124,53 @@ class RecoveryAttempt:
                 raise self._stall_at([row for row in rows if row.state is CheckState.REFUSED] or rows)
             else:
                 backend.pass_time(backend.now_s + RETRY_RATE.pause_s)
-            self._send_for(rows, table)
+            self._send_for(rows, checklist)
 
-    def read_what_is_served(self) -> None:
+    def read_best_effort(self) -> None:
         """Send each node its remaining final reads, and tolerate failures."""
         has_converged(self._backend)
-        table = self._table()
+        checklist = self._checklist()
         if self._workload.reads_consume and self._began.precedes_restart:
             return
-        self._read({node: table.unread(node) for node in table.servers})
+        self._read({node: checklist.unread(node) for node in checklist.servers})
 
-    def _table(self) -> RecoveryChecklist:
+    def _checklist(self) -> RecoveryChecklist:
         return RecoveryChecklist(self._backend.evidence(), self._began, self._workload)
 
-    def _send_for(self, rows: Sequence[ChecklistRow], table: RecoveryChecklist) -> None:
+    def _send_for(self, rows: Sequence[ChecklistRow], checklist: RecoveryChecklist) -> None:
         """Send the next requests that the pending recovery checks in `rows` need.
 
         Writes go first: their position in a log or queue marks where the reads end.
         """
-        reachable = [row for row in rows if row.subject in (CLUSTER, *table.servers)]
+        reachable = [row for row in rows if row.subject in (CLUSTER, *checklist.servers)]
         writers = [row.subject for row in reachable if row.check is RecoveryCheck.WRITE]
         readers = [row.subject for row in reachable if row.check is RecoveryCheck.READ]
-        if CLUSTER in writers and table.unwritten_shards:
-            for key in table.unwritten_shards:
-                self._write(table.servers, key)
+        if CLUSTER in writers and checklist.unwritten_shards:
+            for key in checklist.unwritten_shards:
+                self._write(checklist.servers, key)
         elif CLUSTER in writers:
-            self._write(table.servers)
-        elif waiting := list(filter(table.awaits_write, writers)):
+            self._write(checklist.servers)
+        elif waiting := list(filter(checklist.awaits_write, writers)):
             self._write(waiting)
         elif readers and self._workload.reads_consume:
-            self._consume(readers, table)
+            self._consume(readers, checklist)
         elif readers:
-            self._read_everywhere(readers, table)
+            self._read_everywhere(readers, checklist)
         elif down := self._down():
             raise self._stall(f"{listed(down)} exited again after a restart", down)
         elif writers:
-            self._write_on_bare_majority(writers, table)
+            self._write_on_bare_majority(writers, checklist)
         elif self._idle_probes.are_due:
-            self._probe_while_open(rows)
+            self._probe_while_pending(rows)
 
-    def _probe_while_open(self, rows: Sequence[ChecklistRow]) -> None:
+    def _probe_while_pending(self, rows: Sequence[ChecklistRow]) -> None:
         """Send probe writes until one of the pending checks in `rows` changes, as when an evicted member rejoins.
 
         Raises StallError at the deadline, which these writes do not extend.
         """
         backend = self._backend
         probes = self._idle_probes
-        while set(rows) <= set(self._table().service_rows):
+        while set(rows) <= set(self._checklist().service_rows):
             if backend.clock.awake_s >= self._deadline_s:
                 raise self._stall_at(rows)
             if probes.are_due:
@@ -303,12 +303,12 @@ class RecoveryAttempt:
             requests = [write(key or names[0], name) for name in names]
         else:
             requests = [write(name, "kept") for name in names]
-        return self._run([until_done(request, lambda: False) for request in requests], nodes) > 0
+        return self._run_clients([until_done(request, lambda: False) for request in requests], nodes) > 0
 
-    def _write_on_bare_majority(self, followers: Sequence[str], table: RecoveryChecklist) -> None:
+    def _write_on_bare_majority(self, followers: Sequence[str], checklist: RecoveryChecklist) -> None:
         """Write with only a bare majority running: the leader and, preferably, these followers. Pause the rest."""
         backend = self._backend
-        leader = table.membership.leader
+        leader = checklist.membership.leader
         assert leader is not None
         order = list(dict.fromkeys((leader.node, *followers, *leader.voters)))
         quorum = len(leader.voters) // 2 + 1
@@ -321,21 +321,21 @@ class RecoveryAttempt:
                 backend.pass_time(backend.now_s + RETRY_RATE.pause_s)
             backend.timeline.record(BareMajority(backend.now_s, since_s, tuple(order[:quorum])))
         if backend.clock.awake_s >= self._deadline_s:
-            refused = [row for row in self._table().service_rows if row.state is CheckState.REFUSED]
+            refused = [row for row in self._checklist().service_rows if row.state is CheckState.REFUSED]
             if refused:
                 raise self._stall_at(refused)
         self._deadline_s = backend.deadline_s(self._timeout_s)
 
     # Reads
 
-    def _read_everywhere(self, subjects: Sequence[str], table: RecoveryChecklist) -> None:
-        reads = {node: table.unread(node) for node in subjects if node != CLUSTER}
+    def _read_everywhere(self, subjects: Sequence[str], checklist: RecoveryChecklist) -> None:
+        reads = {node: checklist.unread(node) for node in subjects if node != CLUSTER}
         if CLUSTER in subjects:  # This also reaches the nodes that may refuse. What they serve must be right.
-            for node in table.servers:
-                reads.setdefault(node, table.unread_by_cluster())
+            for node in checklist.servers:
+                reads.setdefault(node, checklist.unread_by_cluster())
         self._read(reads)
 
-    def _consume(self, subjects: Sequence[str], table: RecoveryChecklist) -> None:
+    def _consume(self, subjects: Sequence[str], checklist: RecoveryChecklist) -> None:
         """Make the next final reads of a workload whose reads remove data, such as a queue.
 
         `subjects` are the nodes, or `CLUSTER`, whose read check is pending. One node is read at a time, and a member
@@ -346,17 +346,17 @@ class RecoveryAttempt:
             self._backend.disconnect_clients()
         if CLUSTER in subjects:
             leader = self._backend.leader()
-            nodes = sorted(self._serving.intersection(table.servers)) or table.servers
+            nodes = sorted(self._serving.intersection(checklist.servers)) or checklist.servers
             nodes = sorted(nodes, key=lambda node: leader is None or node != leader.name)
             node = nodes[next(self._rotation) % len(nodes)]
-            self._read({node: table.unread_by_cluster()})
+            self._read({node: checklist.unread_by_cluster()})
             return
         node = subjects[0]
         progress = set(self._progress)
-        for writer in (node, *table.servers):
+        for writer in (node, *checklist.servers):
             if self._write([writer]):
                 break
-        while reads := self._table().unread(node):
+        while reads := self._checklist().unread(node):
             self._read({node: reads})
             if node not in self._serving or self._backend.clock.awake_s >= self._deadline_s:
                 # Consume the write on another node, so that it does not count as lost. This is not progress.
@@ -371,7 +371,7 @@ class RecoveryAttempt:
         if self._workload.next_read is not None:
             for node, requests in reads.items():
                 for request in requests:
-                    self._follow(node, request, self._workload.next_read)
+                    self._read_to_end(node, request, self._workload.next_read)
             return
         unsent = {node: iter(requests) for node, requests in reads.items() if requests}
         have_served = set(unsent)
@@ -391,9 +391,9 @@ class RecoveryAttempt:
                 reader_count = min(length_hint(unsent[node]), MAX_READERS)
                 nodes += [node] * reader_count
             have_served.clear()
-            self._run([read_until_refused(node) for node in nodes], nodes)
+            self._run_clients([read_until_refused(node) for node in nodes], nodes)
 
-    def _follow(self, node: str, request: Request | None, next_read: NextRead) -> None:
+    def _read_to_end(self, node: str, request: Request | None, next_read: NextRead) -> None:
         """Send `request` and each `next_read`, until the data ends, a read fails, or none is new for a timeout."""
         backend = self._backend
         until_s = backend.clock.awake_s + self._timeout_s
@@ -411,7 +411,7 @@ class RecoveryAttempt:
                 until_s = backend.clock.awake_s + self._timeout_s
             request = next_read(op)
 
-    def _run(self, clients: Sequence[OpGenerator], nodes: Sequence[str]) -> int:
+    def _run_clients(self, clients: Sequence[OpGenerator], nodes: Sequence[str]) -> int:
         """Run ``clients[i]`` on ``nodes[i]`` until all have ended, and return the number of acknowledged writes."""
         finished: list[OpGenerator] = []
 

@@ -37,9 +37,9 @@ CHECK = "recovery_checks_pass"
 CLUSTER = "the cluster"
 RESTART_OF_ALL = ("kill", "restart", "full_restart")
 """The capabilities required to kill and restart the whole cluster."""
-OWN_ERRORS_OF_A_BROKEN_FUNCTION = 3
+BROKEN_AFTER_OWN_ERRORS = 3
 """A function is broken after this many errors unique to it, on nodes in service. One or two may be chance."""
-FAILURES_OF_A_BROKEN_FUNCTION = 20
+BROKEN_AFTER_FAILURES = 20
 """A higher threshold for other failures, which are often legitimate, as when compare-and-sets race."""
 AGREEMENT_S = 3.0
 """Several periods of a typical failure detector. A low timeout scale does not shorten it, or it could hide a flap."""
@@ -115,7 +115,7 @@ class RecoveryChecklist:
         self._stalls = list(evidence.records(timeline.BenchStalled))
         self.membership = Membership.of(evidence)
         self.since_s = max(began.at_s, healed_s(evidence))
-        recent = [op for op in _sent_for_rows(began, evidence) if op.invoked_s >= self.since_s]
+        recent = [op for op in _recovery_operations(began, evidence) if op.invoked_s >= self.since_s]
         self._writes = [op for op in recent if workload.write and op.request.access is Access.WRITE]
         not_reads = (Access.ADMIN, Access.WRITE) if workload.write else (Access.ADMIN,)
         self._reads = [op for op in recent if op.request.access not in not_reads]
@@ -167,8 +167,8 @@ class RecoveryChecklist:
     def unread_by_cluster(self) -> Sequence[Request]:
         """Return the final reads that no node has served. If none is left and none was linearizable, return one."""
         unread = self.unread(*self.servers)
-        has_fresh = any(op.ok and op.request.access is Access.LINEARIZABLE_READ for op in self._reads)
-        if unread or has_fresh or self._workload.read is None:
+        has_linearizable = any(op.ok and op.request.access is Access.LINEARIZABLE_READ for op in self._reads)
+        if unread or has_linearizable or self._workload.read is None:
             return unread
         name = next((op.request.objects[0] for op in self._writes if op.ok), "end")
         return [self._workload.read(name)]
@@ -204,7 +204,7 @@ class RecoveryChecklist:
         if why := self._why_no_read():
             return CheckState.SKIPPED, why
         if unread := self.unread_by_cluster():
-            return _unserved(unread, self._reads)
+            return _missing_reads(unread, self._reads)
         return CheckState.MET, "some node served each read"
 
     def _views(self, part: str, compare: Callable[[ViewsPolled, Sequence[str]], Iterable[Disagreement]]) -> Result:
@@ -336,7 +336,7 @@ class RecoveryChecklist:
         refusals = [op for op in own if not op.ok]
         if refusals and not self._must_serve(refusals[-1]):
             return CheckState.SKIPPED, "refuses or redirects reads that another node serves"
-        state, detail = _unserved(unread, own)
+        state, detail = _missing_reads(unread, own)
         served = (op for op in self._evidence.history if op.ok and op.node == node)
         if refusals and not any(op.request.function == refusals[-1].request.function for op in served):
             detail += ", nor any such read before; " + BY_DESIGN
@@ -385,7 +385,7 @@ def agreement_s(evidence: Evidence, began: RecoveryBegan) -> float:
     return AGREEMENT_S if evidence.derive(views.have_dropped_a_member) else 0.0
 
 
-def _unserved(unread: Sequence[Request], sent: Sequence[Operation]) -> Result:
+def _missing_reads(unread: Sequence[Request], sent: Sequence[Operation]) -> Result:
     reads = unread[0].describe_with_sequence()
     if len(unread) > 1:
         reads += f" and {counted(len(unread) - 1, 'more read')}"
@@ -443,9 +443,9 @@ def _is_broken(failures: Sequence[Operation], evidence: Evidence) -> bool:
     unexplained = [op for op in errors if has_no_fault or was_in_service(op)]
     # An error that other functions get too, such as "no leader", may come from a short election.
     common = {op.reason for op in evidence.history if op.request.function != failures[0].request.function}
-    if sum(op.reason not in common for op in unexplained) >= OWN_ERRORS_OF_A_BROKEN_FUNCTION:
+    if sum(op.reason not in common for op in unexplained) >= BROKEN_AFTER_OWN_ERRORS:
         return True
-    return len(unexplained) + sum(op.is_final for op in failures) >= FAILURES_OF_A_BROKEN_FUNCTION
+    return len(unexplained) + sum(op.is_final for op in failures) >= BROKEN_AFTER_FAILURES
 
 
 def _cause_of_early_end(evidence: Evidence) -> str:
@@ -489,7 +489,7 @@ def recovery_checks(evidence: Evidence) -> list[ChecklistRow]:
     return RecoveryChecklist(evidence, began, WORKLOADS.get(began.workload) or _users_workload(began, evidence)).rows()
 
 
-def _sent_for_rows(began: RecoveryBegan, evidence: Evidence) -> Iterator[Operation]:
+def _recovery_operations(began: RecoveryBegan, evidence: Evidence) -> Iterator[Operation]:
     """Yield the recovery phase's operations without its probes, which a node may refuse while it recovers."""
     probes = {probe.client for probe in evidence.records(timeline.Probed)}
     return (op for op in evidence.history if op.client >= began.first_client and op.client not in probes)
@@ -500,7 +500,7 @@ def _users_workload(began: RecoveryBegan, evidence: Evidence) -> Workload:
 
     Its final reads are those that the recovery phase has sent.
     """
-    sent = (op.request for op in _sent_for_rows(began, evidence))
+    sent = (op.request for op in _recovery_operations(began, evidence))
     reads = list(dict.fromkeys(request for request in sent if request.access is not Access.ADMIN))
     return replace(KEY_VALUE[0], name=began.workload, write=None, read=None, unread=each_served(lambda _: reads))
 

@@ -36,7 +36,7 @@ from bench.core.workload import Rate, Workload
 from bench.workloads import default_workload
 from faults.kinds import DamagedFile, Kill
 
-LONGER = 3
+SECOND_WAIT_FACTOR = 3
 """The second wait, as a multiple of the first. It distinguishes a slow recovery from a permanent outage."""
 WRITE_RATE = Rate(0.05)
 """A refused write is repeated soon, so that the history shows when the service returned."""
@@ -140,32 +140,32 @@ class RecoveryPhase:
             return error.stall
         return None
 
-    def _attempt(self, factor: int = 1) -> Stall | None:
+    def _retry_checks(self, factor: int = 1) -> Stall | None:
         """Return `_run_checks`. After a stall, first read what nodes serve: a remedy could erase a wrong value."""
         stall = self._run_checks(factor)
         if stall:
-            self._last_attempt.read_what_is_served()
+            self._last_attempt.read_best_effort()
         return stall
 
     def _escalate(self, stall: Stall) -> StallOutcome:
         """Handle a stalled recovery: read what nodes still serve, try remedies if useful, and return the outcome."""
         backend = self._backend
         if backend.membership().lacks_majority():
-            self._last_attempt.read_what_is_served()
+            self._last_attempt.read_best_effort()
             return StallOutcome.NO_MAJORITY
         if self._began.is_short:
-            self._last_attempt.read_what_is_served()
+            self._last_attempt.read_best_effort()
             return StallOutcome.CUT_SHORT
         backend.stacks.dump(DumpReason.OUTAGE)
         if damaged := sorted(filter(self._processes.is_running, backend.membership().damaged)):
-            self._last_attempt.read_what_is_served()
+            self._last_attempt.read_best_effort()
             self._await_write()  # A damaged node may stay out, but the history must show if it blocks the others.
             for node in damaged:
                 self._injector.begin(Kill(node))
-            if not self._attempt():
+            if not self._retry_checks():
                 return StallOutcome.SERVED_WITHOUT_DAMAGED_NODES
         if self._has_lost_data():  # That is not yet certain: the data may only be late.
-            self._last_attempt.read_what_is_served()
+            self._last_attempt.read_best_effort()
             return self._diagnose()
         given_up = RecoveryFinished(backend.now_s, self._began.at_s, stall, StallOutcome.GAVE_UP_WITHOUT_RESTART)
         try:
@@ -174,7 +174,7 @@ class RecoveryPhase:
             backend.timeline.record(given_up)
             raise
         may_be_expected = any(entry.outage for entry in backend.expected) and not backend.fail_fast.has_failed
-        self._last_attempt.read_what_is_served()
+        self._last_attempt.read_best_effort()
         return self._diagnose() if backend.diagnoses or may_be_expected else StallOutcome.GAVE_UP_WITHOUT_RESTART
 
     def _has_lost_data(self) -> bool:
@@ -190,14 +190,14 @@ class RecoveryPhase:
         backend = self._backend
         since_s = backend.now_s
         backend.timeline.record(Remark(since_s, "waited longer, because the cluster had stalled"))
-        stall = self._attempt(LONGER)
+        stall = self._retry_checks(SECOND_WAIT_FACTOR)
         if not stall:
             return StallOutcome.SERVED_AFTER_LONGER_WAIT
         if self._has_lost_data():
             return StallOutcome.DATA_IS_LOST
         served = [op for op in backend.history if op.ok and op.invoked_s >= since_s]
         returned = {op.node for op in served} - {op.node for op in served if op.invoked_s < stall.at_s}
-        if returned and not self._attempt():
+        if returned and not self._retry_checks():
             return StallOutcome.SERVED_AFTER_LONGER_WAIT  # A node has returned during the last reads.
         if not all(map(backend.supports, RESTART_OF_ALL)):
             return StallOutcome.GAVE_UP_WITHOUT_RESTART
@@ -206,7 +206,7 @@ class RecoveryPhase:
         nodes = [node for node in backend.nodes if self._processes.exists(node) or node in members]
         self._processes.halt(nodes)
         self._processes.restart(nodes)
-        stall = self._attempt()
+        stall = self._retry_checks()
         return StallOutcome.RESTART_DID_NOT_HELP if stall else StallOutcome.SERVED_AFTER_RESTART
 
     def _await_write(self, nodes: Sequence[str] = ()) -> bool:

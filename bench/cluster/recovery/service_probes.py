@@ -51,24 +51,24 @@ class ServiceProbes:
         self._own_clients: set[int] = set()
         self._polls = 0
         self._polled_s = 0.0
-        self._restart(0.0)
+        self._reset(0.0)
         backend.timeline.listeners.append(self._on_record)
 
-    def _restart(self, at_s: float) -> None:
+    def _reset(self, at_s: float) -> None:
         """Reset the record of served and unserved requests, and from now on ignore those sent before `at_s`."""
         self._began_s = at_s
         self._served_s: dict[tuple[Access, str], float] = {}
         """The last success, by kind and shard."""
-        self._wanted_s: dict[tuple[Access, str], dict[tuple[str, ...], float]] = defaultdict(dict)
+        self._unserved_s: dict[tuple[Access, str], dict[tuple[str, ...], float]] = defaultdict(dict)
         """The test's first unserved request for each object after that success."""
         self._refused_s: dict[tuple[Access, str], float] = {}
         """The last refusal of a request of the test, by kind and node."""
 
     def _on_record(self, record: Record) -> None:
         if isinstance(record, RecoveryBegan | ScenarioEnded):
-            self._restart(math.inf)
+            self._reset(math.inf)
         elif isinstance(record, RecoveryFinished):
-            self._restart(record.at_s)
+            self._reset(record.at_s)
         elif isinstance(record, ShardsFound):  # The test has started the nodes itself.
             self._keys = shard_keys([record], self._workload) or [ANY_KEY]
 
@@ -79,7 +79,7 @@ class ServiceProbes:
         self._polled_s = backend.now_s
         for operation in (*backend.history.completed_since(since_s), *backend.history.in_flight()):
             if operation.invoked_s >= self._began_s and operation.request.access in self._accesses:
-                self._note(operation)
+                self._track(operation)
         overdue_s = backend.now_s - self._deadline_s / PROBES_PER_DEADLINE
         services = itertools.product(self._accesses, self._keys)
         overdue = [service for service in services if self._waiting_since_s(*service) <= overdue_s]
@@ -104,22 +104,22 @@ class ServiceProbes:
 
     def _waiting_since_s(self, access: Access, key: str) -> float:
         """Return since when the test's requests of this kind have gone unserved, or infinity if there are none."""
-        since_s = min(self._wanted_s[access, key].values(), default=math.inf)
+        since_s = min(self._unserved_s[access, key].values(), default=math.inf)
         if not any(group.keeps_sending(access) for group in self._clients):
             return since_s
         return min(since_s, self._served_s.setdefault((access, key), max(self._polled_s, self._began_s)))
 
-    def _note(self, operation: Operation) -> None:
+    def _track(self, operation: Operation) -> None:
         access = operation.request.access
         is_unserved_demand = not operation.is_final and operation.client not in self._own_clients
         for key in self._keys:  # The shard of another key is unknown, so only its failures count.
             if operation.is_final and key in (ANY_KEY, *operation.request.objects):
                 self._served_s[access, key] = operation.completed_s
-                self._wanted_s.pop((access, key), None)
+                self._unserved_s.pop((access, key), None)
             elif operation.is_final:
-                self._wanted_s[access, key].pop(operation.request.objects, None)
+                self._unserved_s[access, key].pop(operation.request.objects, None)
             elif is_unserved_demand and operation.invoked_s >= self._served_s.get((access, key), 0.0):
-                self._wanted_s[access, key].setdefault(operation.request.objects, operation.invoked_s)
+                self._unserved_s[access, key].setdefault(operation.request.objects, operation.invoked_s)
         latency_s = operation.completed_s - operation.invoked_s
         if is_unserved_demand and latency_s < self._backend.plan.settings.client_timeout_s:
             self._refused_s[access, operation.node] = operation.invoked_s
