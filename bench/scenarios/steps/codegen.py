@@ -138,7 +138,7 @@ class _Writer:
             case steps.Spawn(name, command):
                 self._asserts = False
                 self._outside.add(name)
-                step = msgspec.structs.replace(step, command=tuple(map(self._word, command)))
+                step = msgspec.structs.replace(step, command=tuple(map(self._spawn_argument, command)))
             case steps.Wait(shortened_from_s=pause_s) if pause_s:
                 comment = f"recorded: {pause_s:g} s"
         call = call_of(step, self._endpoint)
@@ -172,7 +172,7 @@ class _Writer:
         """Return `name` as a variable if it is a node alias such as ``old_leader``, or else as a plain string."""
         return _Code(name) if name in self._aliases else name
 
-    def _word(self, word: str) -> str:
+    def _spawn_argument(self, word: str) -> str:
         """Return a word of a command, as an f-string if it contains the address of an aliased node."""
         template = ""
         position = 0
@@ -237,15 +237,15 @@ class _Writer:
             statement = self._add(code, comment="" if step.how == "until a leader serves it" else comment)
             for item in request.items:
                 self._writes[item.key].append(_Write(item.value, step, statement))
-        elif due := self._due_write(step, request):
+        elif due := self._expected_write(step, request):
             self._add_assertion(step, code, due, comment)
         else:
             self._add(code, comment=comment)
 
-    def _due_write(self, step: steps.Send, read: Request) -> _Write | None:
+    def _expected_write(self, step: steps.Send, read: Request) -> _Write | None:
         """Return the write whose value a correct system must return for `read`, or None if nothing can be asserted."""
-        is_fresh = isinstance(read, Get) and read.freshness is not Freshness.STALE
-        if not (self._asserts and is_fresh and self._writes[read.objects[0]]):
+        is_linearizable = isinstance(read, Get) and read.freshness is not Freshness.STALE
+        if not (self._asserts and is_linearizable and self._writes[read.objects[0]]):
             return None
         *earlier, last = self._writes[read.objects[0]]
         # A write without a response can take effect at any later time.

@@ -95,12 +95,12 @@ def _as_command(signalled: Signalled, evidence: Evidence) -> UserCommand:
     if isinstance(command, steps.Inject) and isinstance(command.fault, Shutdown):
         earlier_s = [record.at_s for record in commanded if record.at_s < sent_s]
         sent_s = max([sent_s - HANDOVER_S, *earlier_s])
-    observed = with_state(UserCommand(signalled.at_s, signalled.at_s, (command,)), evidence, sent_s)
+    observed = with_known_leader(UserCommand(signalled.at_s, signalled.at_s, (command,)), evidence, sent_s)
     has_one_leader = any(record.leader for record in commanded)
     return observed if has_one_leader else replace(observed, leader=None)
 
 
-def with_state(record: UserCommand, evidence: Evidence, known_s: float) -> UserCommand:
+def with_known_leader(record: UserCommand, evidence: Evidence, known_s: float) -> UserCommand:
     """Return `record` with the leader known at `known_s`, or with none if faults keep that node from leading."""
     membership = Membership.of(evidence.until(known_s))
     faults = _Faults(disturbances(evidence), record.since_s, membership.members)
@@ -175,7 +175,7 @@ class _Derivation:
         self._previous = UserCommand(since_s, since_s)
         self._leader: str | None = None
         """The last node that got a leader alias."""
-        self._is_vacant = False
+        self._is_deposed = False
         """Whether that node has stopped or stepped down since."""
         self._singled_out: set[str] = set()
         """The nodes that differ from the others, because they have led or have had a fault of their own."""
@@ -210,7 +210,7 @@ class _Derivation:
         if not faults.targets:
             self._aliases_at_faults.clear()
         for command in record.commands:
-            self._note(command)
+            self._track(command)
             if isinstance(command, steps.Send) and next_s < record.at_s:
                 command = replace(command, how="in the background")
                 record = replace(record, at_s=record.since_s)
@@ -225,11 +225,11 @@ class _Derivation:
     def _await_leadership(self, record: UserCommand, faults: _Faults, pause_s: float) -> None:
         old = self._leader
         if any(stop.node == old and self._previous.since_s <= stop.at_s < record.since_s for stop in self._stops):
-            self._is_vacant = True
-        if record.leader and (record.leader != old or self._is_vacant):
+            self._is_deposed = True
+        if record.leader and (record.leader != old or self._is_deposed):
             self._await_election(record.leader, faults, pause_s)
-        elif old and old not in record.claimants and not self._is_vacant and old not in faults.targets:
-            self._is_vacant = True
+        elif old and old not in record.claimants and not self._is_deposed and old not in faults.targets:
+            self._is_deposed = True
             if not faults.may_lead(old):
                 self._steps.append(steps.AwaitStepDown(self._aliases.of(old)))
 
@@ -244,7 +244,7 @@ class _Derivation:
             self._rivals = rivals & self._singled_out
         self._aliases.elect(leader, deposed, for_s, rivals - self._rivals)
         self._leader = leader
-        self._is_vacant = False
+        self._is_deposed = False
         self._singled_out.add(leader)
 
     def _since_election_s(self, record: UserCommand) -> float:
@@ -275,14 +275,14 @@ class _Derivation:
                 return
             pause_s = min(pause_s, REPLICATION_S)
             self._is_replicating = False
-        elif pause_s < self._typing_s and not self._times_a_command(record):
+        elif pause_s < self._typing_s and not self._keeps_short_pause(record):
             return
         if pause_s > MAX_WAIT_S and not faults.targets:
             self._steps.append(steps.Wait(MAX_WAIT_S, round(pause_s)))
         elif round(pause_s, 1):
-            self._steps.append(steps.Wait(round(pause_s, 1), writes=self._writes_due(record, faults, pause_s)))
+            self._steps.append(steps.Wait(round(pause_s, 1), writes=self._write_count(record, faults, pause_s)))
 
-    def _writes_due(self, record: UserCommand, faults: _Faults, pause_s: float) -> int:
+    def _write_count(self, record: UserCommand, faults: _Faults, pause_s: float) -> int:
         """Return how many background writes a replay waits for in the pause before `record`, or 0 if none are due."""
         if self._load is None or not any(map(faults.is_unaffected, self._plan.members)):
             return 0
@@ -291,7 +291,7 @@ class _Derivation:
             return min(made, 1)
         return min(made, math.ceil(self._load.clients * self._load.rate_per_s * pause_s))
 
-    def _times_a_command(self, record: UserCommand) -> bool:
+    def _keeps_short_pause(self, record: UserCommand) -> bool:
         """Return whether to keep even a short pause before `record`, so that a fault or request has time to act."""
         if self._has_application:  # It takes time to start, and to notice each fault.
             return True
@@ -302,7 +302,7 @@ class _Derivation:
 
     # Commands
 
-    def _note(self, command: Command) -> None:
+    def _track(self, command: Command) -> None:
         if isinstance(command, steps.StartClients | steps.StopClients):
             self._load = command if isinstance(command, steps.StartClients) else None
         if isinstance(command, steps.Spawn) and not command.waits:

@@ -22,7 +22,7 @@ from bench.core.operations import Access, AdminRequest, Invoke, Operation
 from bench.core.steps import Command, Step
 from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded, RoundEnded, Status, Triggered, UserCommand
 from bench.core.verdict import Anomaly, CheckResult, Verdict, signature
-from bench.scenarios.steps.derivation import REPLICATION_S, derive_steps, with_state
+from bench.scenarios.steps.derivation import REPLICATION_S, derive_steps, with_known_leader
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.kinds import AnyFault, NodeFault, Stop
 from faults.kinds.base import ANY
@@ -61,12 +61,12 @@ def candidate_steps(result: CheckResult, evidence: Evidence, case: Case) -> Iter
     def belongs(at_s: float) -> bool:
         return at_s <= until_s and (began_s <= at_s <= ended_s or at_s >= rounds[-1].at_s)
 
-    faults = [record for record in (*_faults(evidence), *_operators(evidence)) if belongs(record.since_s)]
+    faults = [record for record in (*_fault_commands(evidence), *_admin_commands(evidence)) if belongs(record.since_s)]
     if fired := next((record for record in evidence.records(Triggered) if belongs(record.at_s)), None):
         armed = [record for record in evidence.records(FaultArmed) if belongs(record.at_s)]
         yield _up_to_trigger(faults, armed, fired, evidence, case)
     if result.anomaly in PROVEN_BY_TWO_REQUESTS or result.verdict is Verdict.CRASH:
-        requests = _requests(cited_operations(result, evidence))
+        requests = _request_commands(cited_operations(result, evidence))
         yield _steps([*faults, *requests], until_s, evidence, case)
     if is_without_data(evidence):
         yield _steps(faults, until_s, evidence, case)
@@ -85,7 +85,7 @@ def candidate_steps(result: CheckResult, evidence: Evidence, case: Case) -> Iter
             yield _steps([load, *faults], until_s, evidence, case)
 
 
-def _faults(evidence: Evidence) -> Iterator[UserCommand]:
+def _fault_commands(evidence: Evidence) -> Iterator[UserCommand]:
     """Yield a command for the start and the end of each fault. A triggered fault starts when its trigger fired."""
     began: dict[int, AnyFault] = {}
     periods = fault_periods(evidence.timeline)
@@ -99,7 +99,7 @@ def _faults(evidence: Evidence) -> Iterator[UserCommand]:
             replaced = {period.target for period in lasting if type(period.fault) is type(fault)}
             if targets := [target for target in record.targets if target not in replaced]:
                 since_s = _restart_began_s(record, evidence) if isinstance(fault, Stop) else record.at_s
-                yield UserCommand(record.at_s, since_s, _ends(fault, targets))
+                yield UserCommand(record.at_s, since_s, _heal_commands(fault, targets))
 
 
 def _restart_began_s(ended: FaultEnded, evidence: Evidence) -> float:
@@ -127,13 +127,13 @@ def _up_to_trigger(
     if largest is None:
         return _steps(commands, at_s + TRIGGER_S, evidence, case)
     large = Put(KEY, "." * max(1, round(size(largest), -2)))
-    commands.append(UserCommand(at_s, at_s, (steps.Send(largest.node, _stored(large), how="in the background"),)))
+    commands.append(UserCommand(at_s, at_s, (steps.Send(largest.node, _as_invoke(large), how="in the background"),)))
     # A node that has never synced loses everything in a power loss, so its first write cannot be torn.
-    first = steps.Send(largest.node, _stored(Put(KEY, "1")), was_served=True, how="until a leader serves it")
+    first = steps.Send(largest.node, _as_invoke(Put(KEY, "1")), was_served=True, how="until a leader serves it")
     return (first, steps.Wait(REPLICATION_S), *_steps(commands, at_s + TRIGGER_S, evidence, case))
 
 
-def _stored(request: Get | Put) -> Invoke:
+def _as_invoke(request: Get | Put) -> Invoke:
     return Invoke(request.function, request.arguments, request.access)
 
 
@@ -145,7 +145,7 @@ def _with_nodes(record: FaultBegan) -> AnyFault:
     return fault
 
 
-def _ends(fault: AnyFault, targets: Sequence[str | Link]) -> tuple[Command, ...]:
+def _heal_commands(fault: AnyFault, targets: Sequence[str | Link]) -> tuple[Command, ...]:
     only = type(fault).__name__
     nodes = tuple(target for target in targets if isinstance(target, str))
     if isinstance(fault, Stop):
@@ -154,7 +154,7 @@ def _ends(fault: AnyFault, targets: Sequence[str | Link]) -> tuple[Command, ...]
     return (steps.Heal(links=links, only=only),) if links else tuple(steps.Heal(node, only=only) for node in nodes)
 
 
-def _operators(evidence: Evidence) -> Iterator[UserCommand]:
+def _admin_commands(evidence: Evidence) -> Iterator[UserCommand]:
     """Yield a command for each admin request. Of a series of equal requests that failed, only the first is kept."""
     requests = (op for op in evidence.history if isinstance(op.request, AdminRequest))
     for _, same in itertools.groupby(requests, key=lambda op: (op.request, op.ok)):
@@ -164,12 +164,12 @@ def _operators(evidence: Evidence) -> Iterator[UserCommand]:
             yield UserCommand(op.completed_s, op.invoked_s, (steps.Administer(op.node, op.request, op.ok),))
 
 
-def _requests(cited: Sequence[Operation]) -> Iterator[UserCommand]:
+def _request_commands(cited: Sequence[Operation]) -> Iterator[UserCommand]:
     """Yield a simplified command for each operation that a violation cites: a short put or a get of one fixed key."""
     for number, op in enumerate(cited, 1):
         freshness = op.request.freshness if isinstance(op.request, Get) else Freshness.STALE
         request = Put(KEY, str(number)) if op.request.access is Access.WRITE else Get(KEY, freshness)
-        send = steps.Send(op.node, _stored(request), op.ok)
+        send = steps.Send(op.node, _as_invoke(request), op.ok)
         yield UserCommand(min(op.completed_s, op.invoked_s + STATUS_LAG_S), op.invoked_s, (send,))
 
 
@@ -218,7 +218,7 @@ def _with_leader(record: UserCommand, evidence: Evidence) -> UserCommand:
     """
     command = record.commands[0]
     if isinstance(command, steps.Send) and command.was_served:
-        late = with_state(record, evidence, record.at_s + STATUS_LAG_S)
+        late = with_known_leader(record, evidence, record.at_s + STATUS_LAG_S)
         if late.leader == command.node:
             return late
-    return with_state(record, evidence, record.since_s)
+    return with_known_leader(record, evidence, record.since_s)
