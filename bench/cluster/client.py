@@ -116,7 +116,7 @@ def recording(backend: Backend, client: int, node: str, request: Invoke) -> Iter
 
 
 def _as_workload_request(request: Invoke, backend: Backend) -> Request:
-    """Return the built-in workload's request that matches a generic call, such as `Get`, or else the call itself.
+    """Convert a call such as ``Invoke("get", ("x",))`` to a typed request such as `Get`, if a workload has one.
 
     Raises UserError if the call would match except for the type of an argument.
     """

@@ -129,7 +129,7 @@ class Cluster:
         ten_elections_s = 10 * self.plan.settings.node.election_timeout_s
         self.default_timeout_s: Final = default_timeout_s or max(DEFAULT_TIMEOUT_S, ten_elections_s)
         self.background_clients: list[ClientGroup] = []
-        """The results of `start_clients`."""
+        """The client groups that `start_clients` has started."""
         self._exits = contextlib.ExitStack()
         self._processes: dict[str, Process] = {}
         self._client_by_thread: dict[int, int] = {}
@@ -512,7 +512,7 @@ class Cluster:
     def _retry_on_leader(
         self, send: Callable[[Client], Operation], what: str, among: Sequence[str] | None = None, key: str = ""
     ) -> Operation:
-        """Retry `send` on the current leader until the response is definitive, and return that operation."""
+        """Retry `send` on the current leader until it succeeds or is rejected for good, and return that operation."""
         any_node = itertools.cycle(self.backend.state.with_clients(self._resolve_among(among, key)))
 
         def attempt() -> Operation | None:
@@ -871,7 +871,7 @@ class Cluster:
                 cluster.wait_until_dropped("n3", timeout_s=60)
             cluster.wait_until_listed("n3")
 
-        By default, these are all other members that are running and whose lists count.
+        By default, these are all other members that are running and report a member list.
         """
         self._wait_for_lists(node, by, timeout_s, is_listed=False)
 
@@ -894,14 +894,14 @@ class Cluster:
         self.wait_until(holds, f"{node} is {verb} by {listed(observers or ['another member'])}", timeout_s)
 
     def _late_probes(self, timeout_s: float | None) -> Probes:
-        """Return probe writes that start halfway through a wait of `timeout_s`, so that most waits send none."""
+        """Return a sender of writes that wake an idle cluster. They are due only after half of `timeout_s`."""
         probes = Probes(self.backend, default_workload(self.backend) if self.supports("single_writes") else None)
         timeout_s = self.default_timeout_s if timeout_s is None else timeout_s
         probes.postpone(timeout_s * self.plan.settings.wait_factor / 2)
         return probes
 
     def _wait_for_election(self, condition: Callable[[], T | None], what: str, timeout_s: float | None) -> T:
-        """Wait as `wait_until` does. If no request completes by half of the timeout, send the nodes probe writes."""
+        """Wait for `condition`. If clients are idle for half of the timeout, write to prompt an on-demand election."""
         since_s = self.now_s
         probes = self._late_probes(timeout_s)
 
@@ -994,7 +994,7 @@ def _ends_at_start(fault: Fault) -> bool:
 
 
 def _refuse_schedule(fault: AnyFault) -> None:
-    """Raise UserError if the fault has `at_s` or `for_s`. An address change may use `for_s` as its retry period."""
+    """Raise UserError if `at_s` or `for_s` is set outside a schedule. Only an address change may have `for_s`."""
     if fault.at_s or (fault.for_s and not isinstance(fault, Move | JoinAtWrongAddress)):
         advice = "leave them out, and end the fault yourself"
         raise UserError(f"invalid {type(fault).__name__}: at_s and for_s apply only in a schedule; {advice}")

@@ -31,7 +31,7 @@ STATUS_POLL_S = 0.1
 
 
 class Nemesis:
-    """The runner that injects a case's faults at their scheduled times. The cluster must be open."""
+    """The runner that injects the faults of `case.schedule` at their times, inside `Backend.opened`."""
 
     def __init__(self, cluster: Cluster, case: Case) -> None:
         self._cluster = cluster
@@ -125,7 +125,7 @@ class Nemesis:
             self._cluster.injector.heal(targets, lambda active: isinstance(active, DamagedFile))
 
     def _halt_simultaneous_kills(self, action: AnyAction) -> None:
-        """If `action` is the first of several kills at one schedule time, freeze the nodes of all these kills."""
+        """If `action` is the first of several kills at one schedule time, freeze all their nodes to die together."""
         kills = [other for other in self._case.schedule.faults if isinstance(other, Kill) and not other.during_fsync]
         by_name = [other for other in kills if ROLES.keys().isdisjoint(other.named())]
         together = [other for other in by_name if other.at_s == action.at_s and not other.on]
@@ -135,7 +135,7 @@ class Nemesis:
     def _resolve(self, name: str, among: Sequence[str] = ()) -> str:
         """Return the node that `name` means. "follower" is a random node of `among` (default: all) but the leader.
 
-        So is "leader" if no node leads. In a sharded system, the leader is that of the most recently written key.
+        If no node leads, "leader" is a random node too. With shards, it is the leader of the last written key.
         """
         if name not in ROLES:
             return name

@@ -21,7 +21,7 @@ LINES_SHOWN = 20
 
 
 class Waits(Protocol):
-    """The methods of `Cluster` that a `Process` uses to wait."""
+    """The methods of `Cluster` that a `Process` uses to wait. Importing `Cluster` would be a cycle."""
 
     def wait(self, seconds: float, until: Callable[[], bool | None] | None = None) -> bool | None: ...
 

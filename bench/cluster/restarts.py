@@ -56,7 +56,7 @@ def _await_damaged(backend: Backend, node: str) -> None:
 
 
 def _responds_or_is_down(backend: Backend, node: str) -> bool:
-    """Return whether the node responds, or a trigger has stopped it again while it started."""
+    """Return whether the node responds, or a triggered fault has stopped it again during its start."""
     faults = backend.processes.faults
     try:
         return not faults.states[node].may_start or backend.processes.responds(node)

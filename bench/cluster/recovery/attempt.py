@@ -1,4 +1,4 @@
-"""One attempt to bring a healed cluster into service. It sends the requests of the open recovery checks."""
+"""One attempt to bring a healed cluster into service. It sends the requests of the pending recovery checks."""
 
 import itertools
 import math
@@ -97,7 +97,7 @@ class RecoveryAttempt:
         return Probes(self._backend, None if "workload" in self._began.lacks else self._workload)
 
     def run(self) -> float:
-        """Send requests until no recovery check is open, and return that time. Raises StallError without progress."""
+        """Write and read until all recovery checks pass, and return that time. Raises StallError without progress."""
         backend = self._backend
         has_checked_state = False
         earlier_progress = 0
@@ -127,7 +127,7 @@ class RecoveryAttempt:
             self._send_for(rows, checklist)
 
     def read_best_effort(self) -> None:
-        """Send each node its remaining final reads, and tolerate failures."""
+        """Read back on each node the acknowledged writes that it has not returned yet. A failed read raises nothing."""
         has_converged(self._backend)
         checklist = self._checklist()
         if self._workload.reads_consume and self._began.precedes_restart:
@@ -206,7 +206,7 @@ class RecoveryAttempt:
         return StallError(Stall(backend.now_s, views.summary(found), nodes, details, is_about_views=True))
 
     def _stall(self, reason: str, nodes: Sequence[str] = ()) -> StallError:
-        """Return a StallError with the current statuses. `nodes` come first, because the output may be truncated."""
+        """Return a StallError that lists each node's status, the affected `nodes` first in case of truncation."""
         self._backend.poll_statuses(at_once=True)
         statuses = self._backend.statuses().items()
         known = {node: status for node, status in statuses if status is None or status.role != UNKNOWN_ROLE}
@@ -244,7 +244,7 @@ class RecoveryAttempt:
         backend.poll_statuses(at_once=True)
 
     def _start_members(self) -> bool:
-        """Start each member that is down, once. Return whether there was one."""
+        """Start the members that are down, each at most once per attempt. Return whether this call started any."""
         backend = self._backend
         down = [node for node in self._processes.reap() if node not in self._started]
         if not down:
@@ -306,7 +306,7 @@ class RecoveryAttempt:
         return self._run_clients([until_done(request, lambda: False) for request in requests], nodes) > 0
 
     def _write_on_bare_majority(self, followers: Sequence[str], checklist: RecoveryChecklist) -> None:
-        """Write with only a bare majority running: the leader and, preferably, these followers. Pause the rest."""
+        """Test that `followers` replicate: pause other nodes until the quorum needs them, and then write."""
         backend = self._backend
         leader = checklist.membership.leader
         assert leader is not None
@@ -394,7 +394,7 @@ class RecoveryAttempt:
             self._run_clients([read_until_refused(node) for node in nodes], nodes)
 
     def _read_to_end(self, node: str, request: Request | None, next_read: NextRead) -> None:
-        """Send `request` and each `next_read`, until the data ends, a read fails, or none is new for a timeout."""
+        """Page through a log or queue on `node`, until its end, a failed read, or a timeout without new data."""
         backend = self._backend
         until_s = backend.clock.awake_s + self._timeout_s
         while request is not None and backend.clock.awake_s < until_s:

@@ -124,7 +124,7 @@ class RecoveryChecklist:
         """The nodes to which the recovery phase sends requests."""
 
     def rows(self) -> list[ChecklistRow]:
-        """Return one row for each check of the cluster, a node, a client function or a round."""
+        """Return the state of each recovery check, with one row per check and subject, such as a node."""
         rows = list(self.service_rows)
         rows += [ChecklistRow(node, RecoveryCheck.RESTART, *self._restart(node)) for node in self.membership.members]
         for node, member_state in self.membership.items():
@@ -138,7 +138,7 @@ class RecoveryChecklist:
 
     @cached_property
     def service_rows(self) -> list[ChecklistRow]:
-        """The rows that further requests or waiting can satisfy."""
+        """The checks that the cluster is in service: each member runs, writes, reads, and agrees with the others."""
         members = self.membership.members
         return [
             *(ChecklistRow(node, RecoveryCheck.RUNNING, *self._running(node)) for node in members),
@@ -152,7 +152,7 @@ class RecoveryChecklist:
 
     @cached_property
     def unwritten_shards(self) -> list[str]:
-        """One key of each shard that has not acknowledged a new write."""
+        """One key of each shard that has acknowledged no write in this recovery phase. Empty without shards."""
         written = {key for op in self._writes if op.ok for key in op.request.objects}
         return [key for key in shard_keys(self._evidence.timeline, self._workload) if key not in written]
 
@@ -165,7 +165,7 @@ class RecoveryChecklist:
         return self._unread[nodes]
 
     def unread_by_cluster(self) -> Sequence[Request]:
-        """Return the final reads that no node has served. If none is left and none was linearizable, return one."""
+        """Return the final reads that no node has served, or else one linearizable read if none has succeeded yet."""
         unread = self.unread(*self.servers)
         has_linearizable = any(op.ok and op.request.access is Access.LINEARIZABLE_READ for op in self._reads)
         if unread or has_linearizable or self._workload.read is None:
@@ -208,7 +208,7 @@ class RecoveryChecklist:
         return CheckState.MET, "some node served each read"
 
     def _views(self, part: str, compare: Callable[[ViewsPolled, Sequence[str]], Iterable[Disagreement]]) -> Result:
-        """Return the state and detail of the check that all members agree on `part`: "leader" or "members"."""
+        """Check that all members report the same `part`, "leader" or "members". `compare` finds their differences."""
         evidence = self._evidence
         if part in self._began.lacks:
             return CheckState.SKIPPED, f"the system config has no `{part}`"
@@ -377,7 +377,7 @@ class RecoveryChecklist:
 def agreement_s(evidence: Evidence, began: RecoveryBegan) -> float:
     """Return for how many seconds the nodes must agree on the members and the leader, to rule out flapping.
 
-    In a system without a workload, it also covers the time that nodes take to notice a fault. Otherwise it is 0 unless
+    Without a workload, the result also covers the time that nodes take to notice a fault. With one, it is 0 unless
     a node has dropped a member from its list, because a new write shows that the links work.
     """
     if "workload" in began.lacks and any(evidence.records(timeline.FaultBegan)):
@@ -399,7 +399,7 @@ def _missing_reads(unread: Sequence[Request], sent: Sequence[Operation]) -> Resu
 
 
 def _function_rows(evidence: Evidence, membership: Membership) -> Iterator[ChecklistRow]:
-    """Yield a row per client function called. A broken function would silently disable the checks that use it."""
+    """Yield whether each called client function, such as `cas`, ever succeeded. A broken one silently tests nothing."""
     calls: dict[str, list[Operation]] = defaultdict(list)
     for op in evidence.history:
         if op.request.access is not Access.ADMIN:
@@ -490,7 +490,7 @@ def recovery_checks(evidence: Evidence) -> list[ChecklistRow]:
 
 
 def _recovery_operations(began: RecoveryBegan, evidence: Evidence) -> Iterator[Operation]:
-    """Yield the recovery phase's operations without its probes, which a node may refuse while it recovers."""
+    """Yield the recovery phase's operations except the wake-up writes of `Probes`, which a node may refuse."""
     probes = {probe.client for probe in evidence.records(timeline.Probed)}
     return (op for op in evidence.history if op.client >= began.first_client and op.client not in probes)
 
@@ -549,7 +549,7 @@ def recovery_checks_pass(evidence: Evidence) -> list[CheckResult]:
 
 
 def summarize(rows: Sequence[ChecklistRow]) -> str:
-    """Describe the first row in a sentence, naming every node or function whose row has the same `detail`."""
+    """Describe the first row and all rows with the same `detail`, as in "n1 and n2 exited again after a restart"."""
     subjects = dict.fromkeys(row.subject for row in rows if row.detail == rows[0].detail)
     return f"{CLUSTER if CLUSTER in subjects else listed(list(subjects))} {rows[0].detail}"
 

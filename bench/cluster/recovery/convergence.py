@@ -28,7 +28,7 @@ def has_converged(backend: Backend) -> bool:
 
 
 def _may_have_old_leader(backend: Backend, statuses: Mapping[str, NodeStatus | None]) -> bool:
-    """Return whether a member that the leader does not list claims to lead too, or has not reported its role."""
+    """Return whether a member that is missing from the leader's member list also claims to lead, or is silent."""
     leader = leader_among(statuses.values())
     listed = (leader.name, *leader.members) if leader else ()
     may_lead = {node for node, status in statuses.items() if status is None or status.role == "Leader"}

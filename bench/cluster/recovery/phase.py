@@ -1,6 +1,6 @@
 """The recovery phase of every run: heal all faults, and complete the recovery checks.
 
-After a certain failure, it only reads the data back.
+If a violation is already proven, the phase only reads the data back.
 
 The recovery phase decides nothing. It records the outcome of a stall, and `bench.checkers.liveness` turns that into a
 result.
@@ -48,7 +48,7 @@ class RecoveryMode(Enum):
     FULL = auto()
     """Wait longer and then restart all nodes, to find out what ends the outage."""
     QUICK = auto()
-    """Give up, unless the system config may expect this outage."""
+    """Give up, unless the system config lists an expected outage."""
 
 
 class RecoveryPhase:
@@ -63,7 +63,7 @@ class RecoveryPhase:
         self._injector = injector
         self._workload = workload or default_workload(backend)
         self._served_s: float | None = None
-        """When the last attempt found no open recovery check, if it did."""
+        """The time at which the last attempt passed all recovery checks, or None if it stalled."""
 
     def is_done(self) -> bool:
         """Return whether a recovery phase has finished, and no fault, start, exit or request has followed."""
@@ -74,7 +74,7 @@ class RecoveryPhase:
         return isinstance(last, RecoveryFinished) and all(op.invoked_s < last.at_s for op in backend.history)
 
     def probe_majority(self) -> None:
-        """Write under the present faults if a majority is healthy, so that the history shows whether it serves."""
+        """If a majority is free of faults, try to write before healing, so that the history can prove an outage."""
         backend = self._backend
         evidence = backend.evidence()
         is_healthy = any(majority.until_s >= evidence.end_s for majority in majorities(evidence))
@@ -124,7 +124,7 @@ class RecoveryPhase:
             injector.heal(nodes, lambda _: True)
 
     def _run_checks(self, factor: int = 1) -> Stall | None:
-        """Run the recovery checks. Return None if they pass, or the stall after `factor` deadlines without progress."""
+        """Run the recovery checks. Return None if they pass, or a `Stall` after `factor` timeouts without progress."""
         backend = self._backend
         delays_s = sum(began.fault.delay_s for began in select(backend.timeline, FaultBegan))
         # Without reads of single keys, data counts as lost only once it has been missing for a while.
@@ -141,14 +141,14 @@ class RecoveryPhase:
         return None
 
     def _retry_checks(self, factor: int = 1) -> Stall | None:
-        """Return `_run_checks`. After a stall, first read what nodes serve: a remedy could erase a wrong value."""
+        """Repeat `_run_checks`. If they stall, read the data back anyway: a restart could erase a wrong value."""
         stall = self._run_checks(factor)
         if stall:
             self._last_attempt.read_best_effort()
         return stall
 
     def _escalate(self, stall: Stall) -> StallOutcome:
-        """Handle a stalled recovery: read what nodes still serve, try remedies if useful, and return the outcome."""
+        """Handle a stalled recovery: read the data back, maybe wait longer or restart nodes, and return the outcome."""
         backend = self._backend
         if backend.membership().lacks_majority():
             self._last_attempt.read_best_effort()

@@ -57,7 +57,7 @@ class Probes:
         return all(group.idle for group in self._last.values())
 
     def send(self, nodes: Iterable[str]) -> None:
-        """Send a write per shard to the `probe_targets` among `nodes` that have none in flight, without waiting."""
+        """Start one write per shard on each of `nodes` that is safe to write to and has no such write in flight."""
         backend = self._backend
         self.postpone()
         if self._workload is None:
@@ -104,7 +104,7 @@ def probe_targets(backend: Backend, nodes: Iterable[str], key: str = "") -> list
 
 
 def _most_followed(statuses: Collection[NodeStatus]) -> str | None:
-    """Return the name of the leader that `leader_among` picks, or None if there is none or several nodes tie."""
+    """Return the name of the likeliest leader among several claimants, or None if there is none or they tie."""
     leader = leader_among(statuses)
     return leader.name if leader and leader is leader_among(reversed(list(statuses))) else None
 
@@ -124,7 +124,7 @@ def _is_cut_off(backend: Backend, node: str) -> bool:
 def single_write(
     backend: Backend, workload: Workload, key: str = "", on_response: Callable[[Operation], None] | None = None
 ) -> OpGenerator:
-    """Yield the requests of `new_writer` up to its first write or failure. `on_response` gets each operation."""
+    """Yield a new client's requests until one write is sent or a request fails. `on_response` gets each operation."""
     writer = new_writer(backend, workload, key)
     with contextlib.suppress(StopIteration):  # A user's generator may end at any time.
         request = next(writer)

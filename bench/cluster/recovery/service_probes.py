@@ -28,7 +28,7 @@ ANY_KEY = ""
 
 
 def healthy_for_s(backend: Backend) -> float:
-    """Return for how many seconds the current healthy majority has been required to serve, or 0 if there is none."""
+    """Return for how many seconds a majority has been free of faults and should have served, or 0 if none is now."""
     now_s = backend.now_s
     periods = service_periods(backend.evidence().until(now_s))
     return max((period.lasted_s for period in periods if period.until_s >= now_s), default=0.0)
@@ -73,7 +73,7 @@ class ServiceProbes:
             self._keys = shard_keys([record], self._workload) or [ANY_KEY]
 
     def poll(self) -> None:
-        """Read the new part of the history, and send the probes that are due."""
+        """Scan the new operations, and send probe requests if the test's reads or writes keep going unserved."""
         backend = self._backend
         since_s = self._polled_s
         self._polled_s = backend.now_s
@@ -88,7 +88,7 @@ class ServiceProbes:
         self._polls = self._polls + 1 if overdue else 0
 
     def wait_past_deadline(self) -> None:
-        """If requests have stalled past the unscaled outage deadline, wait for service or for the scaled deadline.
+        """If a test ends in a stall that is an outage at timeout scale 1, wait until it ends or counts at this scale.
 
         Otherwise the recovery phase would heal the faults first, and a larger timeout scale would turn a failing test
         into a pass.
@@ -103,7 +103,7 @@ class ServiceProbes:
             backend.pass_time(backend.now_s + self.poll_s)
 
     def _waiting_since_s(self, access: Access, key: str) -> float:
-        """Return since when the test's requests of this kind have gone unserved, or infinity if there are none."""
+        """Return since when the test's reads or writes on the shard of `key` have gone unserved, or else infinity."""
         since_s = min(self._unserved_s[access, key].values(), default=math.inf)
         if not any(group.keeps_sending(access) for group in self._clients):
             return since_s

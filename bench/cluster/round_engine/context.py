@@ -58,7 +58,7 @@ class Sides(NamedTuple):
 
 @dataclass
 class CrashPoints:
-    """A round's chosen, tried and seen crash points: file syscall patterns such as ``rename *.tmp *.snap``."""
+    """The file syscalls at which a round can crash a node, as patterns such as ``rename *.tmp *.snap``."""
 
     chosen: str
     """The syscall pattern chosen for this round. The case stores it, so that a replay uses the same one."""
@@ -187,8 +187,8 @@ class RoundContext:
     def choose_leader(self, among: Sequence[str] = ()) -> str:
         """Wait until one of these nodes (default: any) claims to lead, and return it.
 
-        In a system without leaders, return one of them at random, so that the round can be run there too. The
-        summary then says so, and counts no public bug as tested.
+        In a system without leaders, return one of them at random, so that the round can be run there too. A search's
+        summary then says so, and does not count the bugs in the round's `sources` as tested.
         """
         cluster = self._cluster
         nodes = cluster.backend.state.with_clients(map(cluster.resolve, among or cluster.nodes))

@@ -172,7 +172,7 @@ def _check_declarable(function: Callable[..., None], each: Collection[str]) -> N
 
 
 def _value_for(option: T | Callable[..., T], arguments: Mapping[str, Any]) -> T:
-    """Return an option of the decorator for one variant. The option may be a function of the variant's `arguments`."""
+    """Return ``option(**arguments)`` if this option of `@fault_round` is a function, or else the option itself."""
     return option(**arguments) if callable(option) else option
 
 

@@ -34,7 +34,7 @@ LARGE_SHARE = 0.1
 class _Key:
     name: str
     last: Operation
-    """Its last write, which was acknowledged."""
+    """The key's last acknowledged write."""
     is_conditional: bool
 
 
@@ -55,7 +55,7 @@ class Keys:
         example = self._rewrite("key", "text", None)
         self._can_compare = example is not None and backend.supports(example.function)
         self.retired_s: dict[str, float] = {}
-        """The time at which each key was retired."""
+        """The time at which the writers stopped using each key."""
         self.newest = "key-0"
         """The key of the last acknowledged write."""
         backend.timeline.listeners.append(self._retire_at_fault)
@@ -103,7 +103,7 @@ class Keys:
         return self._pools[key.last.node if self._is_sharded else ""]
 
     def _take(self, pool: deque[_Key]) -> _Key | None:
-        """Remove and return the key that has waited longest, or None if the pool has room for a new one."""
+        """Remove and return the least recently written key, or return None if the pool is not full yet."""
         with contextlib.suppress(IndexError):  # Other threads take keys too.
             while len(pool) > POOL_SIZE // len(self._pools):
                 key = pool.popleft()

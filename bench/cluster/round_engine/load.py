@@ -188,7 +188,7 @@ class _Mix(NamedTuple):
 
 
 class _Group(NamedTuple):
-    """Background clients that start and stop together. With several `nodes`, a failure moves a client to the next."""
+    """Background clients that start and stop together. A roaming client switches to the next node after a failure."""
 
     is_fast: bool
     writes: bool
@@ -229,12 +229,12 @@ class BackgroundClients:
         return group
 
     def restart(self) -> None:
-        """Replace all clients, which a recovery phase may have stopped."""
+        """Stop any background clients and start new ones: at the start of a case, or after a recovery phase."""
         self._apply_mix(restarts=lambda _: True)
 
     @contextlib.contextmanager
     def mixed(self, **changes: Any) -> Iterator[None]:
-        """Change which clients run until the block ends. `changes` sets `slow`, `fast` or `read_only` of `_Mix`."""
+        """Change which background clients run during the block. ``mixed(fast=False)`` stops the high-rate ones."""
         previous = self._mix
         self._mix = previous._replace(**changes)
         self._apply_mix()
@@ -247,7 +247,7 @@ class BackgroundClients:
     def adapt_timeout(self) -> None:
         """Derive the fast clients' timeout from the recent write latency, and start them with it.
 
-        Later calls restart them only if it has halved or doubled. A timeout that is too short adds to an overload.
+        Later calls restart them only if the timeout has halved or doubled. Too short a timeout adds to an overload.
         """
         recent = self._backend.history.writes[-LATENCY_SAMPLE:]
         if not recent:
@@ -272,7 +272,7 @@ class BackgroundClients:
                 self._running[group] = self._start_fast(group) if group.is_fast else self._start_slow(group)
 
     def _groups(self) -> Iterator[_Group]:
-        """Yield the groups that the current `_Mix` runs: each node's writers and readers, and the roaming clients."""
+        """Yield the client groups that should run now: each node's writers and readers, and those that switch nodes."""
         if not self._backend.supports("workload"):
             return
         can_read = self.workload.read is not None

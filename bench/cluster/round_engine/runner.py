@@ -140,7 +140,7 @@ class RoundRunner:
     # The decisions that a subclass may override
 
     def _plan_rounds(self, body: Rounds) -> Iterable[PlannedRound]:
-        """Record how many rounds must run, and return the rounds."""
+        """Return the rounds to run, with repetitions, and record in the timeline how many a VALID run needs."""
         self._backend.timeline.record(RoundsPlanned(self._cluster.now_s, len(body.rounds)))
         repeatable = body.rounds[1:] if self._backend.state.is_forming else body.rounds
         return body.rounds + repeatable * (body.repeat - 1)
@@ -154,7 +154,7 @@ class RoundRunner:
         return is_incomplete and self._fail_fast.has_failed and self._verdict is not Verdict.CRASH
 
     def _end_case(self, why_skipped: str) -> None:
-        """Run `end`, or only one recovery phase if the run is INVALID. `why_skipped` says why rounds were left out."""
+        """Recover, and unless the run is INVALID also test a full restart. `why_skipped` is "" if all rounds ran."""
         if self._verdict is Verdict.INVALID:
             self._record_stop(f"the run was already {self._verdict}", StopCause.INVALID)
             # The reads tell a stale read from a lost write. A diverged cluster would stall every further step.
@@ -168,7 +168,7 @@ class RoundRunner:
         self._backend.timeline.record(RoundsStopped(self._cluster.now_s, why, cause))
 
     def end(self) -> None:
-        """Run the recovery phase. If it passes and all nodes can restart, restart them and repeat it to test disks."""
+        """Run the recovery phase. If it passes, restart all nodes if possible, and run it again to test durability."""
         is_allowed = set(RESTART_OF_ALL).isdisjoint(self._backend.left_out)
         can_restart = is_allowed and all(map(self._backend.supports, RESTART_OF_ALL))
         is_in_service = self._recovery.run(precedes_restart=can_restart)
@@ -211,7 +211,7 @@ class RoundRunner:
         return problem
 
     def _run_with_modifier(self, round_: Round, context: RoundContext) -> str:
-        """Call the round's function under its modifier, and return why it did not complete, or ""."""
+        """Run the round with its planned extra faults or load, if any. Return why the round did not complete, or ""."""
         cluster = self._cluster
 
         def collect(node: str, call: FileSyscall) -> bool:
@@ -258,7 +258,7 @@ class RoundRunner:
         )
 
     def _heal_and_wait(self, name: str, began_s: float, *, is_short: bool) -> None:
-        """Heal all faults after the round `name`, wait until every node serves, and read. Sets `why_not_serving`."""
+        """Heal after the round `name`, wait for service, and compare replicas. On failure, set `why_not_serving`."""
         backend = self._backend
         backend.check_clients()
         self._cluster.injector.finish_applications()
@@ -294,7 +294,7 @@ class RoundRunner:
             self._cluster.wait_until(lambda: not differing_views(backend), "the nodes' views agree", timeout_s)
 
     def _wait_until_rejoined(self, nodes: Sequence[str], timeout_s: float | None) -> None:
-        """Wait until each node serves, or follows a leader if only leaders serve, or has exited for good."""
+        """Wait until each node that has not exited acknowledges a write, or names a leader if only leaders serve."""
         cluster = self._cluster
         has_written = {node: cluster.writes_condition(1, node) for node in nodes}
 
@@ -321,7 +321,7 @@ def _why_incomplete(error: Exception) -> str:
 
 
 def _assertion_before(error: BaseException) -> AssertionError | None:
-    """Return the failed assertion during whose cleanup the error was raised, as in a `finally` block, if any."""
+    """Return the AssertionError that `error` has masked, as when a `finally` block raises, or else None."""
     earlier = error.__context__
     while earlier is not None and not isinstance(earlier, AssertionError):
         earlier = earlier.__context__

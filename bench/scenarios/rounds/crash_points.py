@@ -262,7 +262,7 @@ def fall_behind(cluster: Cluster, context: RoundContext, node: str, restart_chan
 
 
 def rejoin(cluster: Cluster, node: str, has_fired: Callable[[], bool]) -> None:
-    """Start `node`, and wait until ten new writes are acknowledged or `has_fired` reports the crash point's fault."""
+    """Start `node`, and wait until ten new writes are acknowledged or the fault has been injected (`has_fired`)."""
     cluster.start(node, wait=False)
     has_written = cluster.writes_condition(10)
     cluster.wait_until(lambda: has_fired() or has_written(), "a bare majority serves")

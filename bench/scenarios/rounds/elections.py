@@ -38,7 +38,7 @@ def depose(cluster: Cluster, context: RoundContext, leader: str) -> None:
 
 
 def cut_at_vote(cluster: Cluster, candidates: list[str], voters: list[str]) -> None:
-    """If triggers work, arm a cut that blocks the candidates' first append when ``voters[0]`` fsyncs its vote."""
+    """Cut the links from `candidates` to `voters` once ``voters[0]`` fsyncs its vote, if syscalls can be watched."""
     if cluster.supports("file_syscalls"):
         vote = Trigger("sync", node=voters[0])
         cluster.begin(Cut(sources=tuple(candidates), targets=tuple(voters), both_ways=False, on=vote))

@@ -61,7 +61,7 @@ def file_syscalls(context: RoundContext, nodes: Collection[str], since_s: float)
 def has_uncommitted(cluster: Cluster, context: RoundContext, node: str, since_s: float) -> bool:
     """Return whether a node that has lacked a majority since `since_s` has uncommitted entries.
 
-    Either its status says so, or it has synced a file, left writes open and acknowledged none. May wait up to 0.75 s.
+    Either its status says so, or it has synced a file and has only unanswered writes. May wait up to 0.75 s.
     """
     status = status_of(cluster, node)
     if status.last_index > status.commit_index > 0:

@@ -121,6 +121,6 @@ def is_supported(cluster: Cluster, action: AnyAction) -> bool:
 
 
 def optional_needs() -> set[str]:
-    """Return the capabilities that `overlapping_faults` uses if the cluster has them."""
+    """Return the capabilities, such as "pause", that the round `overlapping_faults` can use but does not require."""
     examples = draw_each_kind(random.Random(0), ("n1", "n2"), "n1", 1.0)
     return {need for action in examples.values() for need in action.all_needs}

@@ -139,7 +139,7 @@ def delay_all_links(cluster: Cluster, latency_ms: int) -> None:
 
 
 def observe_early_reads(cluster: Cluster, context: RoundContext, nodes: Collection[str], since_s: float) -> None:
-    """Record as a precondition whether `nodes` got a read between `since_s` and their next acknowledged write."""
+    """Record as the round's precondition whether `nodes` got a read between `since_s` and their next write."""
     writes = [write for write in cluster.history.writes if write.invoked_s >= since_s and write.node in nodes]
     first_write_s = min(write.completed_s for write in writes)
     is_early = any(read.invoked_s < first_write_s for read in reads_on(cluster, nodes, since_s))

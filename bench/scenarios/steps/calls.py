@@ -43,7 +43,7 @@ class MethodCall:
 
 
 def _call(method: str, /, *arguments: object, **keywords: object) -> MethodCall:
-    """Return a call on the cluster, without the keywords that are None."""
+    """Return ``cluster.method(...)`` as data, without the keywords that are None."""
     return MethodCall(method, arguments, {name: value for name, value in keywords.items() if value is not None})
 
 

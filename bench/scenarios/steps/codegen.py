@@ -173,7 +173,7 @@ class _Writer:
         return _Code(name) if name in self._aliases else name
 
     def _spawn_argument(self, word: str) -> str:
-        """Return a word of a command, as an f-string if it contains the address of an aliased node."""
+        """Return a command-line argument, as an f-string if it names a node by alias, as in ``{client:leader}``."""
         template = ""
         position = 0
         for field in NODE_FIELD.finditer(word):
@@ -190,7 +190,7 @@ class _Writer:
         return _call(f"{owner}.{call.method}", *map(self._argument, call.arguments), **keywords)
 
     def _argument(self, value: object) -> object:
-        """Return source code for a call, fault, rate, class or links, with aliases as variables, or else `value`."""
+        """Return the source code of an argument that is no plain literal, such as a fault. Return others unchanged."""
         match value:
             case MethodCall():
                 return _Code(f"lambda: {self._code_of(value)}")

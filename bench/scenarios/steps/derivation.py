@@ -88,7 +88,7 @@ def _with_responses(evidence: Evidence) -> Iterator[UserCommand]:
 
 
 def _as_command(signalled: Signalled, evidence: Evidence) -> UserCommand:
-    """Convert an external signal into the equivalent command, annotated with the leader at that time."""
+    """Convert a signal that the user sent to a node, as with ``kill -9``, into the equivalent bench command."""
     command = steps.command_of_signal(signalled.node, signalled.signal)
     commanded = list(evidence.records(UserCommand))
     sent_s = signalled.at_s
@@ -101,7 +101,7 @@ def _as_command(signalled: Signalled, evidence: Evidence) -> UserCommand:
 
 
 def with_known_leader(record: UserCommand, evidence: Evidence, known_s: float) -> UserCommand:
-    """Return `record` with the leader known at `known_s`, or with none if faults keep that node from leading."""
+    """Return `record` with `leader` set to the leader at `known_s`, or to None if that node is down or cut off."""
     membership = Membership.of(evidence.until(known_s))
     faults = _Faults(disturbances(evidence), record.since_s, membership.members)
     leader = membership.leader.node if membership.leader and faults.may_lead(membership.leader.node) else None
@@ -118,7 +118,7 @@ def _never_fired(record: UserCommand, evidence: Evidence) -> bool:
 def _fixed_nodes(evidence: Evidence, plan: Plan) -> list[str]:
     """Return the nodes that keep their names in the steps, instead of getting an alias such as ``follower``.
 
-    These are the spares and the nodes whose configured role is not the leader's. Without a single leader, all do.
+    These are the spares and the nodes whose configured role is not the leader's. If no node ever led, all nodes.
     """
     leader = next((record.leader for record in evidence.records(UserCommand) if record.leader), None)
     if leader is None:
@@ -145,7 +145,7 @@ class _Faults:
         return {period.target for period in self._active if node in period.nodes}
 
     def may_lead(self, node: str) -> bool:
-        """Return whether the node runs, and has a link in some direction with each node of a majority."""
+        """Return whether the node could be the leader: it runs, and is not cut off both ways from a majority."""
         running = (peer for peer in self._members if peer not in self._halted)
         reached = [peer for peer in running if not {Link(node, peer), Link(peer, node)} <= self.cut]
         return node not in self._halted and self._is_majority(reached)
@@ -283,7 +283,7 @@ class _Derivation:
             self._steps.append(steps.Wait(round(pause_s, 1), writes=self._write_count(record, faults, pause_s)))
 
     def _write_count(self, record: UserCommand, faults: _Faults, pause_s: float) -> int:
-        """Return how many background writes a replay waits for in the pause before `record`, or 0 if none are due."""
+        """Return how many background writes a replay must await before the command `record`, or 0 without load."""
         if self._load is None or not any(map(faults.is_unaffected, self._plan.members)):
             return 0
         made = sum(self._previous.at_s <= op.invoked_s and op.completed_s <= record.since_s for op in self._writes)
@@ -332,7 +332,7 @@ class _Derivation:
         return self._aliases.of
 
     def _generalized(self, command: Command, record: UserCommand, faults: _Faults) -> Command:
-        """Return the command in the form that depends least on this run's nodes and timing."""
+        """Return the command in a form that replays reliably. For example, a put on the leader gets retries."""
         match command:
             case steps.Inject(fault=fault):
                 if isinstance(fault, OnLinks) and (side := _isolated_side(fault.links, self._plan.nodes)):
@@ -402,7 +402,7 @@ class _NodeAliases:
         return self._aliases.get(node, node)
 
     def elect(self, leader: str, other_than: str | None, for_s: float | None, rivals: Collection[str]) -> None:
-        """Add an `AwaitLeader` step with `other_than` and `for_s`, and give `leader` that step's new alias.
+        """Add a step that waits for a leader `other_than` that node, and give `leader` an alias such as ``leader_2``.
 
         The nodes in `rivals` lose their aliases, because one of them may win on replay.
         """

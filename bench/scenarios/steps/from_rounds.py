@@ -103,7 +103,7 @@ def _fault_commands(evidence: Evidence) -> Iterator[UserCommand]:
 
 
 def _restart_began_s(ended: FaultEnded, evidence: Evidence) -> float:
-    """Return the last time at which all the fault's nodes were down. Its end is recorded after they have started."""
+    """Return when the first node that a fault had stopped started again. `ended` is recorded only after the last."""
     earlier = (period for period in down_periods(evidence) if period.since_s < ended.at_s)
     started_s = {period.target: period.until_s for period in earlier if period.target in ended.targets}
     return min([ended.at_s, *started_s.values()])
@@ -112,7 +112,7 @@ def _restart_began_s(ended: FaultEnded, evidence: Evidence) -> float:
 def _up_to_trigger(
     faults: Sequence[UserCommand], armed: Sequence[FaultArmed], fired: Triggered, evidence: Evidence, case: Case
 ) -> tuple[Step, ...]:
-    """Return the steps for the faults that were active or armed at a trigger, and for the write that fired it."""
+    """Return steps that fire the fault trigger `fired` again: the earlier faults, then a write of the same size."""
 
     def size(write: Operation) -> int:
         return len(str(write.request.arguments))
@@ -187,7 +187,7 @@ def _clients(result: CheckResult, evidence: Evidence, case: Case, since_s: float
 
 
 def _steps(commands: Sequence[UserCommand], until_s: float, evidence: Evidence, case: Case) -> tuple[Step, ...]:
-    """Return `_timed_steps` without the trailing heals and restarts, which the recovery phase makes anyway."""
+    """Convert commands to steps, without the trailing heals and restarts, which the recovery phase makes anyway."""
     ordered = sorted(commands, key=lambda record: record.since_s)
     while ordered and all(isinstance(command, steps.Heal | steps.Restart) for command in ordered[-1].commands):
         until_s = ordered.pop().since_s
