@@ -84,7 +84,7 @@ VIEW_CHECKS = (RecoveryCheck.MEMBERS, RecoveryCheck.LEADER)
 SERVICE_CHECKS = (RecoveryCheck.WRITE, RecoveryCheck.READ, RecoveryCheck.FUNCTION, *VIEW_CHECKS)
 SERVING_STATES = (MemberState.MEMBER, MemberState.DAMAGED)
 ADVICE = {
-    RecoveryCheck.FUNCTION: "nothing that depends on it was checked, so correct the client",
+    RecoveryCheck.FUNCTION: "the checks that need this function tested nothing, so fix the client",
     RecoveryCheck.ROUNDS: "if the system is only slow, raise --timeout-scale",
 }
 STOP_CAUSES = {
@@ -96,7 +96,7 @@ BY_DESIGN = 'if it never serves, list it in `learners` of [status], or add serve
 LIST_LIVE_MEMBERS = "let `members` return only the nodes that count as alive, or wait with `wait_until_dropped`"
 NEEDS_DIAGNOSIS = "the run had already failed, so the recovery phase paused no nodes; --diagnose does"
 NEEDS_PAUSE = "this check must pause other nodes; the system config or --faults leaves that out"
-REPORT_IT = "the recovery phase should have done that, so please report this bug"
+REPORT_IT = "the recovery phase omitted this step, which is a bug in the bench; please report it"
 
 
 class RecoveryChecklist:
@@ -246,7 +246,7 @@ class RecoveryChecklist:
         if "workload" in self._began.lacks:
             return "the system config has no workload"
         if self._workload.reads_consume and self._began.precedes_restart:
-            return "the reads would consume what the restart of all nodes is to test"
+            return "the reads would remove the data before the restart of all nodes tests it"
         if not self._workload.write and not self._reads and not self.unread(*self.servers):
             return f"the workload {self._workload.name} has no final reads"
         return ""
@@ -273,7 +273,7 @@ class RecoveryChecklist:
             return CheckState.REFUSED, f"acknowledged no new write, although other nodes do ({own[-1].reason})"
         written_s = min((op.completed_s for op in self._writes if op.ok), default=math.inf)
         if math.isinf(written_s):
-            return CheckState.INCONCLUSIVE, "had no new write to take part in"
+            return CheckState.INCONCLUSIVE, "could not be checked, because no node acknowledged a new write"
         for converged in self._evidence.records(timeline.Converged):
             if converged.since_s >= written_s and node in converged.nodes:
                 return CheckState.MET, f"had applied it by {converged.at_s:.4f}"
@@ -286,7 +286,7 @@ class RecoveryChecklist:
             return CheckState.MET, "acknowledged it"
         if not self.unread(node):
             return CheckState.MET, "returned it"
-        return CheckState.SKIPPED, "no write was made to depend on it, and it reports no applied index"
+        return CheckState.SKIPPED, "no write needed it for a majority, and it reports no applied index"
 
     def _needs_bare_majority(self, node: str) -> bool:
         """Return whether to test that `node` replicates, by pausing other nodes until the quorum needs it.
@@ -527,7 +527,7 @@ def recovery_checks_pass(evidence: Evidence) -> list[CheckResult]:
     elif ended.stall and (refused or inconclusive):
         if service_recovers(evidence).verdict is Verdict.OUTAGE:  # That result has the row, and the outage's length.
             return list(_skipped(skipped))
-        reason = f"{summarize(refused or inconclusive)}; even if that is by design, it has left members unchecked"
+        reason = f"{summarize(refused or inconclusive)}; this stall may be by design, but some members were not checked"
         result = CheckResult(CHECK, Verdict.ERROR, reason)
     elif refused:
         result = CheckResult(CHECK, Verdict.OUTAGE, summarize(refused), ended.at_s, since_s=ended.since_s)

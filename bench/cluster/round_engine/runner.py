@@ -281,7 +281,7 @@ class RoundRunner:
         self._clients.adapt_timeout()
         self._clients.queue_spot_checks(began_s)
         if missing := sorted({*backend.processes.reap(), *self._cluster.others(*members)}):
-            self.why_not_serving = f"after {name}, the cluster may lack {listed(missing)}"
+            self.why_not_serving = f"after {name}, {listed(missing)} may have exited or left the cluster"
             return
         self._clients.compare_replicas(began_s)
 

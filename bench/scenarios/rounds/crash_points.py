@@ -86,7 +86,7 @@ class CrashPointTrigger:
             least_tried = self._least_tried()
             self._wanted = self._wanted or least_tried
         if not self._has_fired:
-            raise WaitTimeoutError(f"the node made no call {self._wanted or 'that changes its files in {data}'}")
+            raise WaitTimeoutError(f"the node made no syscall {self._wanted or 'that changes its files in {data}'}")
         self._points.tried[self._points.chosen] += 1
         self._context.observe("the fault begins at a file syscall of the node")
         if self._fault == "full_disk":

@@ -53,7 +53,7 @@ def run_steps(cluster: Cluster, all_steps: Iterable[Step]) -> None:
     nodes: dict[str, str] = {}
     for step in all_steps:
         if isinstance(step, steps.Spawn):  # Stored steps are untrusted input.
-            advice = "steps run no command; use `show --as-test`"
+            advice = "a replay never runs programs from a case file; generate a test with `show --as-test`"
             raise UserError(f"refusing to start the application {step.name}: {advice}")
         call = call_of(step, lambda alias: nodes.get(alias, alias))
         result = _execute(call, objects)

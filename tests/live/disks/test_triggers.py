@@ -86,7 +86,7 @@ def test_crash_points_find_a_file_that_is_replaced_in_two_steps(tmp_path: Path) 
 def test_a_crash_point_that_no_node_reaches_is_unknown(tmp_path: Path) -> None:
     run = search(tmp_path, "", "remove snapshot")
     assert run.verdict == Verdict.UNKNOWN, explain(run.stored)
-    assert "no call remove snapshot" in run.decisive.reason
+    assert "no syscall remove snapshot" in run.decisive.reason
 
 
 def test_the_corrected_store_passes_at_each_crash_point(tmp_path: Path) -> None:
