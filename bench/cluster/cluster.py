@@ -123,7 +123,6 @@ class Cluster:
         self.operations = backend.operations
         self.history = backend.history
         self.timeline = backend.timeline
-        """The bench's actions and observations, in order."""
         self.injector = injector or Injector(backend)
         self.network = Network(backend, self.injector)
         ten_elections_s = 10 * self.plan.settings.node.election_timeout_s

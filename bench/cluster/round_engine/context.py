@@ -65,7 +65,7 @@ class CrashPoints:
     tried: Counter[str]
     """How often this search has begun the round's fault at each point."""
     seen: set[str] = field(default_factory=set)
-    """The crash points observed during this round."""
+    """The syscall patterns that the node has made during this round."""
 
 
 @converts_method_arguments

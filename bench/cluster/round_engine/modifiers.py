@@ -33,7 +33,6 @@ class Modifier(NamedTuple):
 
     @property
     def description(self) -> str:
-        """The first line of the modifier function's docstring."""
         return (self.function.__doc__ or "").partition("\n")[0]
 
 
