@@ -34,7 +34,7 @@ from bench.backends.live.startup import LiveDeferredStart, await_formed, await_h
 from bench.backends.live.state import LiveState, RunFiles
 from bench.backends.live.statuses import StatusLog
 from bench.backends.live.versions import first_versions
-from bench.backends.live.waiting import wait_until
+from bench.backends.live.waiting import background_thread, wait_until
 from bench.backends.live.watchdog import Watchdog
 from bench.cluster.backend.injector import Injector, OnError
 from bench.cluster.backend.protocol import Backend, ClientGroup, DeadlineClock, Watch
@@ -189,7 +189,7 @@ class LiveBackend(Backend):
             watchdog = Watchdog(lambda: chain(self._maintain(), exited_helpers()), self._on_failure, files.folder)
             exits.callback(watchdog.close)
             exits.enter_context(self._statuses.polling(self))
-            exits.enter_context(self.stacks.at_outages())
+            exits.enter_context(background_thread("outages", self.stacks.dump_at_outages))
             exits.enter_context(self._monitoring)
             self.state.lifecycle = Lifecycle.STARTING
             try:

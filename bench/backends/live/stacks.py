@@ -1,8 +1,7 @@
 """Stack dumps of the nodes: while healthy, during an outage, when a shutdown hangs, and on request."""
 
-import contextlib
 import threading
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
@@ -66,22 +65,11 @@ class LiveStacks(Stacks):
         self._state.timeline.record(dumped)
         return dumped
 
-    @contextlib.contextmanager
-    def at_outages(self) -> Iterator[None]:
-        """During the block, dump all nodes' stacks once an outage is detected. An earlier dump could cause one."""
-        ended = threading.Event()
-        thread = threading.Thread(target=self._watch, args=(ended,), name="outages", daemon=True)
-        thread.start()
-        try:
-            yield
-        finally:
-            ended.set()
-            thread.join()
-
-    def _watch(self, ended: threading.Event) -> None:
+    def dump_at_outages(self, stopping: threading.Event) -> None:
+        """Until `stopping` is set, dump all stacks whenever an outage is detected. An earlier dump could cause one."""
         state = self._state
         pause_s = POLL_S
-        while not ended.wait(pause_s) and len(self._outages_s) < MAX_OUTAGES:
+        while not stopping.wait(pause_s) and len(self._outages_s) < MAX_OUTAGES:
             since_s = state.now_s
             results = healthy_majority_is_available(state.evidence()) if self._do_requests_fail() else []
             pause_s = max(POLL_S, (state.now_s - since_s) / CHECK_SHARE)

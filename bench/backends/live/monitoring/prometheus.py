@@ -6,10 +6,12 @@ import re
 import shutil
 import threading
 from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
 from bench.backends.live.monitoring import files
+from bench.backends.live.waiting import background_thread
 from faults import stalls
 from faults.errors import UserError
 from faults.links import Address
@@ -58,7 +60,6 @@ class Prometheus:
         self._process: managed.ManagedProcess | None = None
         """None until `running` starts it."""
         self._last_alerts: list[Alert] = []
-        self._stopping = threading.Event()
 
     def __str__(self) -> str:
         """Return the URL, or the reason why the process exited."""
@@ -95,11 +96,8 @@ class Prometheus:
             self._process = managed.launch_program(argv, env={}, output=self._log, name="prometheus")
             exits.callback(self._process.kill)
             self._wait_until_ready()
-            watcher = threading.Thread(target=self._watch, args=(folder, get_targets, warn), daemon=True)
-            watcher.start()
-            exits.callback(watcher.join)
-            exits.callback(self._stopping.set)
-            yield
+            with background_thread("prometheus", partial(self._watch, folder, get_targets, warn)):
+                yield
 
     def _wait_until_ready(self) -> None:
         deadline_s = stalls.awake_s() + START_DEADLINE_S
@@ -112,8 +110,10 @@ class Prometheus:
             time.sleep(START_POLL_S)
         raise UserError(f"Prometheus did not start within {START_DEADLINE_S:g} s; see {self._log}")
 
-    def _watch(self, folder: Path, get_targets: GetTargets, warn: Callable[[str], None]) -> None:
-        while not self._stopping.wait(TARGET_REFRESH_S):
+    def _watch(
+        self, folder: Path, get_targets: GetTargets, warn: Callable[[str], None], stopping: threading.Event
+    ) -> None:
+        while not stopping.wait(TARGET_REFRESH_S):
             if not self._is_alive():
                 warn(f"monitoring stopped: Prometheus {self._describe_exit()}")
                 return
