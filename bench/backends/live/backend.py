@@ -25,9 +25,8 @@ from bench.backends.live.joins import JoinManager
 from bench.backends.live.layout import API_BASE, lay_out
 from bench.backends.live.links import LiveLinks
 from bench.backends.live.log import ErrorScanner, last_lines, reports_received_snapshot
-from bench.backends.live.monitoring.prometheus import Prometheus
+from bench.backends.live.monitoring.prometheus import Prometheus, running_prometheus
 from bench.backends.live.node import LiveNode
-from bench.backends.live.ports import Ports
 from bench.backends.live.processes import LiveProcesses
 from bench.backends.live.stacks import LiveStacks
 from bench.backends.live.startup import LiveDeferredStart, await_formed, await_healthy_nodes
@@ -251,13 +250,13 @@ class LiveBackend(Backend):
             raise ValueError(f"Prometheus is already monitoring the nodes: {self.prometheus}")
         if not self.state.lifecycle.is_open:
             raise ClusterStoppedError("cannot start Prometheus: the cluster is not open")
-        exits = self._monitoring
-        files = self.recording
-        ports = exits.enter_context(closing(Ports()))
-        server = Prometheus(ports.first_free(PROMETHEUS_BASE), files.prometheus_log)
-        exits.enter_context(server.running(files.prometheus_folder, self._scrape_targets, self._warn, speedup))
-        words = f"{server} monitors the nodes, with rule durations divided by {speedup}"
-        self.timeline.record(Remark(self.now_s, words))
+        address = self.state.ports.first_free(PROMETHEUS_BASE)
+        folder = self.recording.prometheus_folder
+        log = self.recording.prometheus_log
+        running = running_prometheus(address, folder, log, self._scrape_targets, self._warn, speedup)
+        server = self._monitoring.enter_context(running)
+        message = f"{server} monitors the nodes, with rule durations divided by {speedup}"
+        self.timeline.record(Remark(self.now_s, message))
         self.prometheus = server
         return server
 

@@ -19,7 +19,7 @@ import requests
 
 from bench.backends.live.backend import LiveCluster
 from bench.backends.live.monitoring.files import CONFIGURATION, FILES, faster, write_configuration
-from bench.backends.live.monitoring.prometheus import Prometheus, find_prometheus
+from bench.backends.live.monitoring.prometheus import Prometheus, find_prometheus, running_prometheus
 from bench.backends.live.ports import Ports
 from bench.backends.live.waiting import wait_until
 from faults.errors import UserError
@@ -219,7 +219,7 @@ def test_prometheus_exit_is_reported_and_the_cluster_keeps_running(cluster: Live
 def test_prometheus_start_failure_reports_the_cause(prometheus: Path, tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as busy:
         address = Address(*busy.getsockname())
-        running = Prometheus(address, tmp_path / "log").running(tmp_path / "own", dict, print, 1)
+        running = running_prometheus(address, tmp_path / "own", tmp_path / "log", dict, print, 1)
         with pytest.raises(UserError, match=r"exited with status 1; .*address already in use"), running:
             pass
 
@@ -254,8 +254,8 @@ def test_two_lasting_leaders_fire_the_split_brain_alert(prometheus: Path, tmp_pa
     with ExitStack() as exits:
         for address in nodes:
             exits.enter_context(fake_leader(address))
-        server = Prometheus(own, tmp_path / "log")
-        exits.enter_context(server.running(tmp_path / "prometheus", lambda: targets, print, FASTER))
+        running = running_prometheus(own, tmp_path / "prometheus", tmp_path / "log", lambda: targets, print, FASTER)
+        server = exits.enter_context(running)
         wait_until(lambda: server.fires("KonsulSplitBrain"), "KonsulSplitBrain fires", 60)
         response = requests.get(f"{server.url}/api/v1/alerts", headers={"Origin": "http://evil.example"}, timeout=10)
         assert "Access-Control-Allow-Origin" not in response.headers, "other origins cannot read the API"

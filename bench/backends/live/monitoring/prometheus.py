@@ -6,7 +6,6 @@ import re
 import shutil
 import threading
 from collections.abc import Callable, Iterator, Mapping
-from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -53,53 +52,18 @@ def find_prometheus() -> Path:
 class Prometheus:
     """A Prometheus process at `address`, whose output goes to `log`."""
 
-    def __init__(self, address: Address, log: Path) -> None:
+    def __init__(self, process: managed.ManagedProcess, address: Address, log: Path) -> None:
         self.url = f"http://{address}"
+        self._process = process
         self._address = address
         self._log = log
-        self._process: managed.ManagedProcess | None = None
-        """None until `running` starts it."""
         self._last_alerts: list[Alert] = []
 
     def __str__(self) -> str:
         """Return the URL, or the reason why the process exited."""
-        return self.url if self._is_alive() else self._describe_exit()
+        return self.url if self._process.alive else self.describe_exit()
 
-    def _is_alive(self) -> bool:
-        return self._process is not None and self._process.alive
-
-    # Lifecycle
-
-    @contextlib.contextmanager
-    def running(
-        self, folder: Path, get_targets: GetTargets, warn: Callable[[str], None], speedup: int
-    ) -> Iterator[None]:
-        """Run the server until the block ends, and then delete its `folder`. Raises UserError if it cannot start.
-
-        `get_targets` is polled for the nodes' addresses. `warn` gets the reason if the process exits unexpectedly.
-        `speedup` divides all durations in the configuration and the alert rules.
-        """
-        argv = [
-            str(find_prometheus()),
-            f"--config.file={folder / files.CONFIGURATION}",
-            f"--storage.tsdb.path={folder / 'data'}",
-            f"--web.listen-address={self._address}",
-            # By default, any website could read its API.
-            f"--web.cors.origin={re.escape(self.url)}",
-            "--log.level=warn",
-        ]
-        with contextlib.ExitStack() as exits:
-            exits.callback(managed.wipe, folder, folder.parent)
-            files.write_configuration(folder, speedup)
-            files.write_targets(folder, get_targets())
-            self._log.touch()
-            self._process = managed.launch_program(argv, env={}, output=self._log, name="prometheus")
-            exits.callback(self._process.kill)
-            self._wait_until_ready()
-            with background_thread("prometheus", partial(self._watch, folder, get_targets, warn)):
-                yield
-
-    def _wait_until_ready(self) -> None:
+    def wait_until_ready(self) -> None:
         deadline_s = stalls.awake_s() + START_DEADLINE_S
         while stalls.awake_s() < deadline_s:
             try:
@@ -110,28 +74,15 @@ class Prometheus:
             time.sleep(START_POLL_S)
         raise UserError(f"Prometheus did not start within {START_DEADLINE_S:g} s; see {self._log}")
 
-    def _watch(
-        self, folder: Path, get_targets: GetTargets, warn: Callable[[str], None], stopping: threading.Event
-    ) -> None:
-        while not stopping.wait(TARGET_REFRESH_S):
-            if not self._is_alive():
-                warn(f"monitoring stopped: Prometheus {self._describe_exit()}")
-                return
-            files.write_targets(folder, get_targets())
-
     def _require_alive(self) -> None:
-        if not self._is_alive():
-            raise UserError(f"Prometheus {self._describe_exit()}")
+        if not self._process.alive:
+            raise UserError(f"Prometheus {self.describe_exit()}")
 
-    def _describe_exit(self) -> str:
-        if self._process is None:
-            return "has not been started"
+    def describe_exit(self) -> str:
         lines = self._log.read_text(errors="replace").splitlines()
         last_line = lines[-1] if lines else ""
         _, _, message = last_line.partition("msg=")
         return f"exited with status {self._process.exit_code}; {message or last_line or 'no output'}"
-
-    # Queries
 
     def alerts(self, timeout_s: float = RESPONSE_TIMEOUT_S) -> list[Alert]:
         """Return the firing alerts. Raises UserError if the server has exited or does not respond in time."""
@@ -146,7 +97,7 @@ class Prometheus:
         """Return the firing alerts, the previous result if the request fails, or [] if the server has exited."""
         with contextlib.suppress(UserError):
             self._last_alerts = self.alerts(POLL_TIMEOUT_S)
-        return self._last_alerts if self._is_alive() else []
+        return self._last_alerts if self._process.alive else []
 
     def fires(self, name: str) -> bool:
         """Return whether the alert `name` is firing for any node. Raises UserError if the server does not respond."""
@@ -159,3 +110,43 @@ class Prometheus:
             if response.status_code == 200:
                 return response
         raise UserError(f"Prometheus at {self.url} does not respond; see {self._log}")
+
+
+@contextlib.contextmanager
+def running_prometheus(
+    address: Address, folder: Path, log: Path, get_targets: GetTargets, warn: Callable[[str], None], speedup: int
+) -> Iterator[Prometheus]:
+    """Run a server until the block ends, and then delete its `folder`. Raises UserError if it cannot start.
+
+    `get_targets` is polled for the nodes' addresses. `warn` gets the reason if the process exits unexpectedly.
+    `speedup` divides all durations in the configuration and the alert rules.
+    """
+
+    def refresh_targets(stopping: threading.Event) -> None:
+        while not stopping.wait(TARGET_REFRESH_S):
+            if not process.alive:
+                warn(f"monitoring stopped: Prometheus {server.describe_exit()}")
+                return
+            files.write_targets(folder, get_targets())
+
+    url = f"http://{address}"
+    argv = [
+        str(find_prometheus()),
+        f"--config.file={folder / files.CONFIGURATION}",
+        f"--storage.tsdb.path={folder / 'data'}",
+        f"--web.listen-address={address}",
+        # By default, any website could read its API.
+        f"--web.cors.origin={re.escape(url)}",
+        "--log.level=warn",
+    ]
+    with contextlib.ExitStack() as exits:
+        exits.callback(managed.wipe, folder, folder.parent)
+        files.write_configuration(folder, speedup)
+        files.write_targets(folder, get_targets())
+        log.touch()
+        process = managed.launch_program(argv, env={}, output=log, name="prometheus")
+        exits.callback(process.kill)
+        server = Prometheus(process, address, log)
+        server.wait_until_ready()
+        with background_thread("prometheus", refresh_targets):
+            yield server
