@@ -10,27 +10,15 @@ import threading
 from collections.abc import Callable, Iterator
 from functools import partial
 
-from flask import Blueprint
-
 from bench.backends.live.backend import LiveCluster
 from bench.control import registry
 from bench.control.api import ControlServer, control_app
 from bench.control.command_log import recording_commands
 from bench.control.commands import Commands
-from bench.control.dashboard.pages import cluster_blueprint, shared
-from bench.control.dashboard.recent import WINDOW_S, RecentActivity
-from bench.control.dashboard.violations import RunningChecks
+from bench.control.dashboard.pages import cluster_blueprint
+from bench.control.dashboard.recent import WINDOW_S
 from bench.core.timeline import DumpReason
-from faults.unpatched import time
 
-STATUS_TTL_S = 0.4
-"""How long the dashboard's status is cached. A fault that begins or ends invalidates it early."""
-PICTURE_TTL_S = 1.0
-"""How long the dashboard's timeline is cached."""
-CHECK_TTL_S = 1.0
-"""How long the result of the dashboard's checks is cached."""
-CHECK_CPU_BUDGET = 0.1
-"""The share of a core for checks while a page is open. Each reads the whole run, so they become rarer as it grows."""
 SIGNALS = {signal.SIGINT: "Ctrl-C", signal.SIGTERM: "SIGTERM", signal.SIGHUP: "SIGHUP"}
 """The signals that stop the cluster gracefully."""
 
@@ -70,7 +58,7 @@ def serving(
     backend.links.api.recording = partial(recording_commands, cluster)
     token = secrets.token_urlsafe(32)
     commands = Commands(cluster, lambda by: stop_requests.put(f"taken down by: {by}"))
-    server = ControlServer(control_app(token, commands.table, _dashboard(cluster, commands)), listener)
+    server = ControlServer(control_app(token, commands.table, cluster_blueprint(cluster, commands)), listener)
     server.start()
     threading.Thread(target=backend.stacks.dump, args=(DumpReason.HEALTH,), name="stacks", daemon=True).start()
     try:
@@ -81,18 +69,3 @@ def serving(
     finally:
         registry.unregister(name)
         server.stop()
-
-
-def _dashboard(cluster: LiveCluster, commands: Commands) -> Blueprint:
-    """Return the dashboard's routes, with a cache for each value that all open pages share."""
-
-    def active_faults() -> int:
-        return len(cluster.injector.active())
-
-    quick_status = partial(commands.status, scan_bypasses=False)
-    status = shared(quick_status, STATUS_TTL_S, active_faults)
-    traces = {node: cluster.backend.processes[node].plan.trace for node in cluster.nodes}
-    picture = shared(RecentActivity(cluster, traces).picture, PICTURE_TTL_S)
-    checks = RunningChecks(cluster.backend.recording.folder, cluster.plan.system)
-    violation = shared(checks.violation, CHECK_TTL_S, active_faults, CHECK_CPU_BUDGET, clock=time.monotonic)
-    return cluster_blueprint(status, picture, commands.feed.after, violation)

@@ -10,22 +10,31 @@ All but the page require the control API's token.
 
 import math
 import threading
-import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TypeVar
 
 import msgspec
 from flask import Blueprint, Response, render_template, request, send_from_directory
 
 from bench import report
-from bench.core.verdict import CheckResult
+from bench.backends.live.backend import LiveCluster
+from bench.control.commands import Commands
+from bench.control.dashboard.recent import RecentActivity
+from bench.control.dashboard.violations import RunningChecks
 from bench.workloads import WORKLOADS
+from faults.unpatched import time
 
 T = TypeVar("T")
 PAGE = "page"
 CPU_BUDGET = 0.01
 """The share of a core that the refreshes of one value may use."""
+CHECK_CPU_BUDGET = 0.1
+"""The share of a core for checks while a page is open. Each reads the whole run, so they become rarer as it grows."""
+STATUS_TTL_S = 0.4
+PICTURE_TTL_S = 1.0
+CHECK_TTL_S = 1.0
 REPORT_STATIC = Path(report.__file__).with_name("static")
 """The timeline script and styles, shared with the report."""
 SECURITY_HEADERS = {
@@ -38,12 +47,8 @@ SECURITY_HEADERS = {
 }
 """The page may load and contact only its own origin, and may not be framed."""
 
-StatusJson = dict[str, Any]
-EventsAfter = Callable[[int], Sequence[tuple[int, float, str, str]]]
-"""A function that returns the events after a given number, as (number, time, source, message)."""
 
-
-def shared(
+def with_cache(
     compute: Callable[[], T],
     ttl_s: float,
     version: Callable[[], int] | None = None,
@@ -98,18 +103,23 @@ def _add_security_headers(response: Response) -> Response:
     return response
 
 
-def cluster_blueprint(
-    status: Callable[[], StatusJson],
-    picture: Callable[[], str],
-    events_after: EventsAfter,
-    violation: Callable[[], CheckResult | None],
-) -> Blueprint:
-    """Return the routes that serve a cluster's data."""
+def cluster_blueprint(cluster: LiveCluster, commands: Commands) -> Blueprint:
+    """Return the routes that serve a cluster's data, with a cache for each value that all open pages share."""
+
+    def active_faults() -> int:
+        return len(cluster.injector.active())
+
+    quick_status = partial(commands.status, scan_bypasses=False)
+    status = with_cache(quick_status, STATUS_TTL_S, active_faults)
+    traces = {node: cluster.backend.processes[node].plan.trace for node in cluster.nodes}
+    picture = with_cache(RecentActivity(cluster, traces).picture, PICTURE_TTL_S)
+    checks = RunningChecks(cluster.backend.recording.folder, cluster.plan.system)
+    violation = with_cache(checks.violation, CHECK_TTL_S, active_faults, CHECK_CPU_BUDGET, clock=time.monotonic)
     blueprint = Blueprint("cluster", __name__)
 
     @blueprint.get("/poll")
     def poll() -> Response:
-        body = {**status(), "events": events_after(request.args.get("after", 0, int))}
+        body = {**status(), "events": commands.feed.after(request.args.get("after", 0, int))}
         return Response(msgspec.json.encode(body), content_type="application/json")
 
     @blueprint.get("/violation")

@@ -6,6 +6,7 @@ import itertools
 import json
 import threading
 from pathlib import Path
+from unittest.mock import MagicMock
 
 import pytest
 from flask.testing import FlaskClient
@@ -13,7 +14,7 @@ from flask.testing import FlaskClient
 from bench.backends.simulated.backend import SimulatedCluster
 from bench.checkers.availability import gaps_of
 from bench.control.api import control_app
-from bench.control.dashboard.pages import cluster_blueprint, shared
+from bench.control.dashboard.pages import cluster_blueprint, with_cache
 from bench.control.dashboard.recent import TAIL_BYTES, WINDOW_S, RecentActivity
 from bench.workloads.key_value.requests import Put
 from tests.plans import plan
@@ -39,7 +40,7 @@ def calls() -> Calls:
 
 
 def test_value_is_computed_lazily_and_once(calls: Calls) -> None:
-    cache = shared(calls, DAY_S)
+    cache = with_cache(calls, DAY_S)
     assert calls == []
     assert [cache() for _ in range(10)] == [{"version": 1}] * 10
 
@@ -52,7 +53,7 @@ def test_value_invalidated_during_computation_is_recomputed() -> None:
         seen.append(len(seen))
         return len(seen)
 
-    cached = shared(compute, DAY_S, lambda: min(1, len(seen)))
+    cached = with_cache(compute, DAY_S, lambda: min(1, len(seen)))
     assert cached() == 1
     assert cached() == 2
     assert cached() == 2
@@ -66,7 +67,7 @@ def test_expensive_value_is_cached_beyond_its_ttl() -> None:
         seen.append(sum(range(1_000_000)))
         return len(seen)
 
-    cache = shared(compute, 0.0)
+    cache = with_cache(compute, 0.0)
     assert [cache() for _ in range(3)] == [1, 1, 1]
 
 
@@ -74,7 +75,7 @@ def test_expensive_value_is_computed_again_soon_after_a_change(calls: Calls) -> 
     """A violation shows seconds after its fault. A check that a busy machine has slowed must not hide it for long."""
     version = 0
     days_s = itertools.count(step=DAY_S)
-    cache = shared(calls, 0.0, lambda: version, clock=lambda: next(days_s))
+    cache = with_cache(calls, 0.0, lambda: version, clock=lambda: next(days_s))
     assert [cache(), cache()] == [{"version": 1}] * 2
     version = 1
     assert [cache(), cache()] == [{"version": 2}, {"version": 3}]
@@ -86,7 +87,9 @@ def test_expensive_value_is_computed_again_soon_after_a_change(calls: Calls) -> 
 @pytest.fixture
 def client(calls: Calls) -> FlaskClient:
     events = [(1, 0.5, "n1", "<script>"), (2, 1.0, "bench", "kills n1")]
-    blueprint = cluster_blueprint(calls, lambda: "<svg/>", lambda after: events[after:], lambda: None)
+    commands = MagicMock(status=lambda **_: calls())
+    commands.feed.after = lambda number: events[number:]
+    blueprint = cluster_blueprint(MagicMock(), commands)
     return control_app("secret", {}, blueprint).test_client()
 
 
@@ -191,7 +194,7 @@ def test_concurrent_readers_share_one_computation(calls: Calls) -> None:
         assert proceed.wait(10)
         return calls()
 
-    cache = shared(slow, DAY_S)
+    cache = with_cache(slow, DAY_S)
     pages = [threading.Thread(target=cache) for _ in range(10)]
     for page in pages:
         page.start()
