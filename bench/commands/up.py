@@ -34,7 +34,7 @@ from bench.commands.common.prerequisites import fetch_programs
 from bench.control import registry
 from bench.control.client import send_command
 from bench.control.command_log import ExternalCommands, record_last_state
-from bench.control.lifecycle import FIRST_WRITE_KEY, setup_problems, start_detached
+from bench.control.lifecycle import FIRST_WRITE_KEY, SIGNALS, StopRequests, setup_problems, start_detached
 from bench.control.registry import name_suffix
 from bench.core.case import Settings, format_duration
 from bench.report.console import cluster_table, console, print_last, print_lines, write_report
@@ -54,7 +54,6 @@ from faults.processes.managed import redirect_output
 
 if TYPE_CHECKING:
     from bench.control.commands import Commands
-    from bench.control.serving import StopRequests
 
 OUTPUT_CLOSED = "ended because its output was closed"
 ALL_INTERFACES = "0.0.0.0"
@@ -211,8 +210,6 @@ def _listen(address: Address) -> socket.socket:
 
 
 def _run(spec: RunSpec, runs: Path, options: UpOptions) -> None:
-    from bench.control.serving import SIGNALS, StopRequests  # Slow to import, and --detach does not need it.
-
     stop_requests = StopRequests()
     out = console()
     # Install the handlers only now: fetching Toxiproxy can take a minute, and Ctrl-C must abort it.
@@ -246,7 +243,7 @@ def _print_result(run: store.StoredRun) -> None:
 
 def _serve(cluster: LiveCluster, options: UpOptions, stop_requests: StopRequests, out: Console) -> str:
     """Make a first write, then serve the control API and show the status until shutdown. Return why it shut down."""
-    from bench.control.serving import serving
+    from bench.control.serving import serving  # Slow to import, and --detach does not need it.
 
     leader = cluster.put(FIRST_WRITE_KEY, "write") if cluster.supports("put") else cluster.nodes[0]
     seconds = time.time() - psutil.Process().create_time() - options.fetch_s

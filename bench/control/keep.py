@@ -5,13 +5,13 @@ import os
 import signal
 import sys
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING
 
 from bench import PROGRAM
 from bench.backends.live.backend import LiveCluster
 from bench.backends.live.node import LiveNode
 from bench.cluster.cluster import Cluster
 from bench.control import registry
+from bench.control.lifecycle import SIGNALS, StopRequests
 from bench.control.registry import DEFAULT_NAME, name_suffix
 from bench.core.timeline import DumpReason
 from bench.core.verdict import CheckResult, Verdict
@@ -23,9 +23,6 @@ from bench.runs.reproduction import retry
 from bench.runs.runner import OnFailure, Run
 from bench.systems.stacks.runtimes import attach_commands
 from faults.processes.signals import SIGNAL_EXIT_BASE, handled
-
-if TYPE_CHECKING:
-    from bench.control.serving import StopRequests
 
 SUGGESTED_COMMANDS = ("status", "stacks", "logs", "status --open", "heal", "down")
 
@@ -47,8 +44,6 @@ class KeepCluster:
         """The SIGTERM or SIGHUP that stopped the cluster, after which the program must exit too."""
 
     def __call__(self, cluster: Cluster, failure: CheckResult) -> None:
-        from bench.control.serving import SIGNALS, StopRequests  # Slow to import.
-
         self.has_kept = True
         stop_requests = StopRequests()
         with self._paused(), handled(SIGNALS, stop_requests.on_signal), kept(cluster, failure, stop_requests):
@@ -81,9 +76,9 @@ def replay_until_kept(
 
 
 @contextlib.contextmanager
-def kept(cluster: Cluster, failure: CheckResult, stop_requests: "StopRequests") -> Iterator[None]:
+def kept(cluster: Cluster, failure: CheckResult, stop_requests: StopRequests) -> Iterator[None]:
     """Stop a failed run's clients and recording, print the failure, and serve the control API during the block."""
-    from bench.control.serving import serving
+    from bench.control.serving import serving  # Slow to import.
 
     assert isinstance(cluster, LiveCluster)
     backend = cluster.backend

@@ -1,8 +1,11 @@
 """The lifecycle of a cluster that `up` starts: setup checks, the background process, and shutdown."""
 
+import contextlib
+import queue
+import signal
 import subprocess
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -27,6 +30,30 @@ DETACH_DEADLINE_S = 600
 """The time limit for the background process to register its cluster, after which it is terminated."""
 DETACH_POLL_S = 0.02
 DOWN_DEADLINE_S = 30
+SIGNALS = {signal.SIGINT: "Ctrl-C", signal.SIGTERM: "SIGTERM", signal.SIGHUP: "SIGHUP"}
+"""The signals that stop the cluster gracefully."""
+
+
+class StopRequests(queue.SimpleQueue[str]):
+    """A queue of requests to stop a cluster, each a reason such as "ended by Ctrl-C".
+
+    Not an Event: set() in a signal handler can deadlock with the wait() that it interrupted.
+    """
+
+    signal_number: int | None = None
+    """The last signal that was handled."""
+
+    def on_signal(self, number: int, _: object) -> None:
+        self.signal_number = number
+        self.put(f"ended by {SIGNALS[signal.Signals(number)]}")
+
+    def wait(self, meanwhile: Callable[[], None] = lambda: None) -> str:
+        """Block until shutdown is requested, and return the reason. Calls `meanwhile` ten times a second."""
+        while True:
+            meanwhile()
+            # A signal that arrives just before the main thread blocks on a lock does not wake it.
+            with contextlib.suppress(queue.Empty):
+                return self.get(timeout=0.1)
 
 
 def setup_problems(cluster: "LiveCluster", writer: str) -> Iterator[str]:

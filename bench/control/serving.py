@@ -2,12 +2,10 @@
 
 import contextlib
 import os
-import queue
 import secrets
-import signal
 import socket
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import partial
 
 from bench.backends.live.backend import LiveCluster
@@ -17,32 +15,8 @@ from bench.control.command_log import recording_commands
 from bench.control.commands import Commands
 from bench.control.dashboard.pages import cluster_blueprint
 from bench.control.dashboard.recent import WINDOW_S
+from bench.control.lifecycle import StopRequests
 from bench.core.timeline import DumpReason
-
-SIGNALS = {signal.SIGINT: "Ctrl-C", signal.SIGTERM: "SIGTERM", signal.SIGHUP: "SIGHUP"}
-"""The signals that stop the cluster gracefully."""
-
-
-class StopRequests(queue.SimpleQueue[str]):
-    """A queue of requests to stop a cluster, each a reason such as "ended by Ctrl-C".
-
-    Not an Event: set() in a signal handler can deadlock with the wait() that it interrupted.
-    """
-
-    signal_number: int | None = None
-    """The last signal that was handled."""
-
-    def on_signal(self, number: int, _: object) -> None:
-        self.signal_number = number
-        self.put(f"ended by {SIGNALS[signal.Signals(number)]}")
-
-    def wait(self, meanwhile: Callable[[], None] = lambda: None) -> str:
-        """Block until shutdown is requested, and return the reason. Calls `meanwhile` ten times a second."""
-        while True:
-            meanwhile()
-            # A signal that arrives just before the main thread blocks on a lock does not wake it.
-            with contextlib.suppress(queue.Empty):
-                return self.get(timeout=0.1)
 
 
 @contextlib.contextmanager

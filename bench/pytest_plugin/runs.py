@@ -237,7 +237,7 @@ class ClusterRun:
     def _keep_for_prompt(self) -> CheckResult | None:
         """Run the recovery phase, and return the run's failure or None. A failed cluster stays up for --pdb."""
         from bench.control.keep import kept  # Slow to import.
-        from bench.control.serving import StopRequests
+        from bench.control.lifecycle import StopRequests
 
         self._session.recover()
         failure = self._session.failure_so_far()
