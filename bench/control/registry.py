@@ -59,7 +59,7 @@ def name_suffix(name: str) -> str:
 @contextlib.contextmanager
 def announced(name: str) -> Iterator[None]:
     """List the cluster as `starting` until any process registers it, or the block ends."""
-    file = _starting_file(name)
+    file = _file(name, ".starting")
     file.parent.mkdir(parents=True, exist_ok=True)
     with file.open("w+b") as lock:
         fcntl.flock(lock, fcntl.LOCK_SH)  # Both processes of `up --detach` hold it.
@@ -71,7 +71,7 @@ def reserved(name: str) -> Iterator[None]:
     """Lock the cluster name for the duration of the block. Raises UserError if another process holds it."""
     import filelock  # Slow to import.
 
-    file = _lock_file(name)
+    file = _file(name, ".lock")
     file.parent.mkdir(parents=True, exist_ok=True)
     try:
         lock = filelock.FileLock(file).acquire(LOCK_TIMEOUT_S)
@@ -89,7 +89,7 @@ def register(name: str, entry: RegistryEntry) -> None:
     descriptor = os.open(_file(name), os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     with os.fdopen(descriptor, "wb") as stream:
         stream.write(msgspec.json.encode(entry))
-    _starting_file(name).unlink(missing_ok=True)
+    _file(name, ".starting").unlink(missing_ok=True)
 
 
 def check_free(name: str) -> None:
@@ -118,7 +118,7 @@ def look_up(name: str) -> RegistryEntry | None:
 
 def is_taken(name: str) -> bool:
     """Return whether a process holds the lock for this name."""
-    return _would_block(_lock_file(name), fcntl.LOCK_SH)
+    return _would_block(_file(name, ".lock"), fcntl.LOCK_SH)
 
 
 def starting() -> list[str]:
@@ -143,17 +143,9 @@ def running() -> dict[str, RegistryEntry]:
     return {name: entry for name, entry in entries.items() if entry is not None}
 
 
-def _file(name: str) -> Path:
+def _file(name: str, suffix: str = ".json") -> Path:
     if not NAME.fullmatch(name):
         raise UserError(
             f"{name!r} cannot name a cluster; use 1 to 32 of a-z, 0-9 and '-', starting with a letter or digit"
         )
-    return state_folder() / "clusters" / f"{name}.json"
-
-
-def _lock_file(name: str) -> Path:
-    return _file(name).with_suffix(".lock")
-
-
-def _starting_file(name: str) -> Path:
-    return _file(name).with_suffix(".starting")
+    return state_folder() / "clusters" / f"{name}{suffix}"
