@@ -32,7 +32,7 @@ HOSTS = ["127.0.0.1", "localhost"]
 
 
 class ControlServer:
-    """A server for `app` on `listener`, or else on a free loopback port. `stop` waits for pending responses."""
+    """A running server for `app`, on `listener` or else a free loopback port. `stop` waits for pending responses."""
 
     def __init__(self, app: Flask, listener: socket.socket | None = None) -> None:
         listener = listener or socket.create_server(("127.0.0.1", 0))
@@ -45,8 +45,6 @@ class ControlServer:
         self._thread = threading.Thread(target=self._server.run, name="control", daemon=True)
         self._waking = threading.Lock()
         """Held while `stop` writes to the loop's pipe. A loop that is already awake would close the pipe too early."""
-
-    def start(self) -> None:
         self._thread.start()
 
     def stop(self) -> None:

@@ -33,7 +33,6 @@ def serving(
     token = secrets.token_urlsafe(32)
     commands = Commands(cluster, lambda by: stop_requests.put(f"taken down by: {by}"))
     server = ControlServer(control_app(token, commands.table, cluster_blueprint(cluster, commands)), listener)
-    server.start()
     threading.Thread(target=backend.stacks.dump, args=(DumpReason.HEALTH,), name="stacks", daemon=True).start()
     try:
         folder = str(backend.recording.folder)

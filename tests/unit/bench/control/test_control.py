@@ -159,7 +159,6 @@ def test_server_responds_although_the_bench_has_many_files_open() -> None:
         for _ in range(1100):
             exits.callback(os.close, os.open(os.devnull, os.O_RDONLY))
         server = ControlServer(control_app("secret", {}))
-        server.start()
         assert requests.post(f"{server.url}/key", headers=TOKEN, timeout=10).ok
         server.stop()
 
@@ -265,7 +264,6 @@ def test_a_command_may_take_longer_than_the_wait_for_a_sign_of_life(monkeypatch:
         return {"timed_out": not threading.Event().wait(1.2)}
 
     server = ControlServer(control_app("token", {"stop": (NoArguments, stop_slowly)}))
-    server.start()
     monkeypatch.setattr(registry, "look_up", lambda _: registry.RegistryEntry(server.url, "token", 1, "folder"))
     monkeypatch.setattr("bench.control.client.TIMEOUT_S", 1)
     try:
@@ -286,7 +284,6 @@ def test_a_frozen_bench_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_the_server_stops_cleanly_if_its_loop_is_already_awake(monkeypatch: pytest.MonkeyPatch) -> None:
     earlier, write = set(threading.enumerate()), os.write
     server = ControlServer(control_app("token", {}))
-    server.start()
     (loop,) = (thread for thread in set(threading.enumerate()) - earlier if thread.name == "control")
 
     def write_after_another_wakeup(pipe: int, data: bytes) -> int:
