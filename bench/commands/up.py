@@ -145,7 +145,7 @@ def up_command(
     registry.check_free(name)
     runs = store.require_local_disk(runs_folder().absolute())
     registry.require_state_folder()
-    click.get_current_context().with_resource(registry.announced(name))
+    click.get_current_context().with_resource(registry.marked_as_starting(name))
     if alerts_faster != 1 and not prometheus:
         raise click.UsageError("--alerts-faster needs Prometheus; add --prometheus")
     if prometheus and (missing := why_no_prometheus()):

@@ -42,7 +42,9 @@ class ExternalCommands:
             command = Administer(node, request)
         else:
             command = Send(node, Invoke(request.function, request.arguments, request.access))
-        self._cluster.timeline.record(replace(_state(self._cluster), commands=(command,), request_number=number))
+        self._cluster.timeline.record(
+            replace(_current_roles(self._cluster), commands=(command,), request_number=number)
+        )
         return True
 
     def _is_repeatable(self, request: Request) -> bool:
@@ -61,7 +63,7 @@ def recording_commands(cluster: Cluster) -> Iterator[list[Command]]:
 
     The record also has the leader and followers from before the block.
     """
-    before = _state(cluster)
+    before = _current_roles(cluster)
     commands: list[Command] = []
     try:
         yield commands
@@ -72,10 +74,10 @@ def recording_commands(cluster: Cluster) -> Iterator[list[Command]]:
 
 def record_last_state(cluster: Cluster) -> None:
     """Record the current leader and followers on the timeline, as the state that followed the user's last command."""
-    cluster.timeline.record(_state(cluster))
+    cluster.timeline.record(_current_roles(cluster))
 
 
-def with_fields(words: Iterable[str], plans: Mapping[str, NodePlan]) -> tuple[str, ...]:
+def with_placeholders(words: Iterable[str], plans: Mapping[str, NodePlan]) -> tuple[str, ...]:
     """Return the command line `words` with node addresses and ports replaced by placeholders like ``{client:n1}``."""
     fields: dict[str, set[str]] = defaultdict(set)
     for node, plan in plans.items():
@@ -87,7 +89,7 @@ def with_fields(words: Iterable[str], plans: Mapping[str, NodePlan]) -> tuple[st
     return tuple(ADDRESS_OR_PORT.sub(lambda found: unique.get(found[0], found[0]), word) for word in words)
 
 
-def _state(cluster: Cluster) -> UserCommand:
+def _current_roles(cluster: Cluster) -> UserCommand:
     has_one_leader = cluster.backend.supports("leader") and cluster.backend.supports("one_leader")
     statuses = {node: cluster.status(node) for node in cluster.nodes if has_one_leader and cluster.is_running(node)}
     responding = [status for status in statuses.values() if status]

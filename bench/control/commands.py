@@ -12,7 +12,7 @@ from bench.cluster.backend.injector import Resolve
 from bench.cluster.backend.shards import shard_leaders
 from bench.control import handover
 from bench.control.background import BackgroundWorkload
-from bench.control.command_log import recording_commands, with_fields
+from bench.control.command_log import recording_commands, with_placeholders
 from bench.control.event_feed import EventFeed
 from bench.core import steps
 from bench.core.analysis import views
@@ -211,7 +211,7 @@ class Commands:
         env = dict.fromkeys(os.environ) | launch["env"]  # The caller's environment replaces that of `up`.
         with recording_commands(self._cluster) as commands:
             self._cluster.spawn(name, launch["command"], env=env, folder=launch["folder"])
-            command = with_fields(launch["command"], processes.plans)
+            command = with_placeholders(launch["command"], processes.plans)
             commands.append(steps.Spawn(name, command, launch["folder"], waits))
         return self._application_row(name)
 
@@ -378,7 +378,7 @@ class Commands:
         with recording_commands(self._cluster) as commands:
             operation = self._cluster.client(self._first_node(node, request.key), follow_redirects=True).call(request)
             stored = Invoke(request.function, request.arguments, request.access)
-            commands.append(steps.Send(operation.node, stored, operation.ok, _seen(operation)))
+            commands.append(steps.Send(operation.node, stored, operation.ok, _describe_outcome(operation)))
         if operation.outcome is not Outcome.OK:
             raise ValueError(not_served(operation, describe_blockers(self._backend.blockers())))
         return operation
@@ -480,7 +480,7 @@ def _one_or_several(nodes: tuple[str, ...]) -> str | tuple[str, ...]:
     return nodes[0] if len(nodes) == 1 else nodes
 
 
-def _seen(operation: Operation) -> str:
+def _describe_outcome(operation: Operation) -> str:
     """Describe the outcome of a request for a comment in a test."""
     if not operation.ok:
         return "refused" if operation.outcome is Outcome.FAILED else "not confirmed"

@@ -57,7 +57,7 @@ def name_suffix(name: str) -> str:
 
 
 @contextlib.contextmanager
-def announced(name: str) -> Iterator[None]:
+def marked_as_starting(name: str) -> Iterator[None]:
     """List the cluster as `starting` until any process registers it, or the block ends."""
     file = _file(name, ".starting")
     file.parent.mkdir(parents=True, exist_ok=True)
@@ -122,7 +122,7 @@ def is_taken(name: str) -> bool:
 
 
 def starting() -> list[str]:
-    """Return the sorted names of the clusters that are `announced`, but have not registered yet."""
+    """Return the sorted names of the clusters that are `marked_as_starting`, but have not registered yet."""
     files = (state_folder() / "clusters").glob("*.starting")
     return sorted(file.stem for file in files if _would_block(file, fcntl.LOCK_EX))
 

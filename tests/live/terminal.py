@@ -112,7 +112,7 @@ def wait_until_unused(folder: Path) -> None:
         processes = psutil.process_iter(["cwd"])
         return [process for process in processes if Path(process.info["cwd"] or "/").is_relative_to(folder)]
 
-    wait_until(lambda: not users(), "every process has exited", seen=lambda: str(users()))
+    wait_until(lambda: not users(), "every process has exited", describe=lambda: str(users()))
 
 
 def bench(terminal: Terminal, command: str, status: int = 0) -> str:

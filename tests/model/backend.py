@@ -172,8 +172,8 @@ class ModelBackend(Backend):
         record = to_record(node, status, self.now_s, self.now_s, always_has_term=False)
         if not self.supports("one_leader"):
             record = replace(record, term=None, key=key or DEFAULT_KEY)
-        self._statuses.note(record, self.processes.starts[node])
-        self._joins.note(status)
+        self._statuses.record(record, self.processes.starts[node])
+        self._joins.record_evictions(status)
         return status
 
     def read_status(self, node: str, key: str = "") -> NodeStatus | None:

@@ -86,10 +86,10 @@ class LiveApplication(LiveProgram):
         lines = self.lines()
         return f"{state}; last output: {lines[-1] if lines else 'nothing'}"
 
-    def watch(self) -> None:
+    def maintain(self) -> None:
         """Shift the clocks of new processes, resume those stopped at exec, and detect an exit."""
         stopped = [pid for pid in self.pids() if proc.state(pid) == proc.STOPPED] if self._has_stopped_at_exec else []
-        super().watch()
+        super().maintain()
         if stopped:
             with self._faults.lock:
                 if not self.faults.paused:
@@ -102,7 +102,7 @@ class LiveApplication(LiveProgram):
         super().enforce_on_process(previous, state)
 
     def _stop_at_exec_if_needed(self, interceptor: SyscallInterceptor) -> None:
-        """During a clock jump, stop processes after exec (which resets their clock) until `watch` shifts it again."""
+        """During a clock jump, stop processes after exec (which resets their clock) until `maintain` shifts it again."""
         interceptor.stops_after_exec = bool(self.faults.clock_offset_s) and seccomp.can_stop_after_call()
         self._has_stopped_at_exec |= interceptor.stops_after_exec
 

@@ -221,15 +221,15 @@ class LiveBackend(Backend):
         key = key or DEFAULT_KEY
         is_running = self.processes.is_running(node)
         status = self.read_status(node, key)
-        self._statuses.note_client_error(node, self.system.why_status_unreadable(node) if is_running else "")
+        self._statuses.record_client_error(node, self.system.why_status_unreadable(node) if is_running else "")
         if status is not None and incarnation is self._nodes[node].incarnation:
             self.links.proxies.open_links_to(node)
             always_has_term = self.guarantees.get("role_and_term") == "atomic"
             record = to_record(node, status, since_s, self.now_s, always_has_term=always_has_term)
             if not self.supports("terms"):
                 record = msgspec.structs.replace(record, term=None, key="" if self.supports("one_leader") else key)
-            self._statuses.note(record, incarnation)
-            self._joins.note(status)
+            self._statuses.record(record, incarnation)
+            self._joins.record_evictions(status)
         return status
 
     def read_status(self, node: str, key: str = "") -> NodeStatus | None:
@@ -278,7 +278,7 @@ class LiveBackend(Backend):
     def _maintain(self) -> Iterator[str]:
         self.state.record_stalls()
         for program in (*self._nodes.values(), *self.processes.applications.values()):
-            program.watch()
+            program.maintain()
         self.processes.adopt_signals()
         self.disks.maintain()
         self.state.discard_old_evidence()
@@ -354,7 +354,7 @@ class LiveBackend(Backend):
             return self.history.completed(number, Response(Outcome.FAILED, f"{node} is not running"), self.now_s)
         response = self._joins.call(self, request, lambda step: self._connections.call(client, node, step))
         if isinstance(request, Join) and request.node in self._nodes:
-            self._nodes[request.node].watch()  # An exit noticed only after the join would count as a member's crash.
+            self._nodes[request.node].maintain()  # An exit noticed only after the join would count as a member's crash.
         return self.history.completed(number, response, self.now_s)
 
     def _create_client_group(self, clients: Sequence[ClientState], rate: Rate) -> ClientGroup:
@@ -413,7 +413,7 @@ class LiveBackend(Backend):
 
         return_s = round(self.deadline_s(0) - self.clock.awake_s)  # The time that nodes and links still need to return.
         timeout_s = timeout_s * self.plan.settings.wait_factor + return_s
-        return wait_until(poll, what, timeout_s, seen=describe_nodes)
+        return wait_until(poll, what, timeout_s, describe=describe_nodes)
 
     # The first start
 

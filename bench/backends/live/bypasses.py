@@ -31,24 +31,24 @@ class Bypasses:
     def __init__(self, routes: Collection[Route], udp_ports: Collection[str] = ()) -> None:
         self._udp_ports = udp_ports
         self._routes: list[Route] = []
-        self._assigned: dict[int, str] = {}
+        self._port_names: dict[int, str] = {}
         """The name of each port at which a node listens."""
         self._known_ports: set[int] = set()
         self._intercepted: set[str] = set()
         """The nodes whose connections the interceptor sees. It misses those of a 32-bit program."""
-        self._seen: set[tuple[Link, str]] = set()
+        self._reported: set[tuple[Link, str]] = set()
         self._lock = threading.Lock()
         self.add_routes(routes)
 
     def add_routes(self, routes: Collection[Route]) -> None:
         with self._lock:
             self._routes += routes
-            self._assigned |= {route.upstream.port: route.port_name for route in routes}
+            self._port_names |= {route.upstream.port: route.port_name for route in routes}
             self._known_ports |= {address.port for route in routes for address in (route.listen, route.upstream)}
 
     @property
     def links(self) -> frozenset[Link]:
-        return frozenset(link for link, _ in self._seen.copy())
+        return frozenset(link for link, _ in self._reported.copy())
 
     def scan(self, pids: Mapping[str, Collection[int]], destinations: Mapping[str, set[SocketAddress]]) -> list[Bypass]:
         """Return the bypasses that no earlier scan found, one per link and protocol.
@@ -71,13 +71,13 @@ class Bypasses:
                         sent.add((owners[pid], remote))
                     else:
                         receivers[local].add(owners[pid])
-            return self._note_new(sent, receivers)
+            return self._collect_new(sent, receivers)
 
     def _is_known(self, to: SocketAddress) -> bool:
         """Return whether the destination is the TCP port of a proxy or of its upstream."""
         return to.protocol == "TCP" and to.port in self._known_ports
 
-    def _note_new(
+    def _collect_new(
         self, sent: set[tuple[str, SocketAddress]], receivers: Mapping[SocketAddress, set[str]]
     ) -> list[Bypass]:
         """Store and return the new proxy bypasses in `sent`, a set of (node, destination) pairs.
@@ -89,13 +89,13 @@ class Bypasses:
         for _, node, destination in sorted((to.port, node, to) for node, to in sent):
             for bypass in self._bypasses(node, destination, receivers):
                 key = (bypass.link, destination.protocol)
-                if key not in self._seen:
-                    self._seen.add(key)
+                if key not in self._reported:
+                    self._reported.add(key)
                     new.append(bypass)
         return new
 
     def _bypasses(self, node: str, to: SocketAddress, receivers: Mapping[SocketAddress, set[str]]) -> Iterator[Bypass]:
-        name = self._assigned.get(to.port)
+        name = self._port_names.get(to.port)
         is_tcp = to.protocol == "TCP"
         for route in self._routes:  # A peer's real port, or another node's link.
             source, peer = route.link
@@ -110,7 +110,7 @@ class Bypasses:
             return
         peers = receivers.get(to._replace(host=to.host or LOCALHOST)) or receivers.get(to._replace(host=""), set())
         for peer in sorted(peers - {node}):
-            if to.port >= FIRST_EPHEMERAL_PORT and (Link(peer, node), to.protocol) in self._seen:
+            if to.port >= FIRST_EPHEMERAL_PORT and (Link(peer, node), to.protocol) in self._reported:
                 continue  # A response to a known bypass.
             yield Bypass(Link(node, peer), f"{to}; {_advice(to, name, is_declared=name in self._udp_ports)}")
 

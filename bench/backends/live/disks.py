@@ -51,7 +51,7 @@ class LiveDisks(Disks):
         self._history = state.history
         self._timeline = state.timeline
         self._on_wipe = on_wipe
-        self._not_followed: set[str] = set()
+        self._recorded_syscalls: set[str] = set()
 
     def maintain(self) -> None:
         """Update the file copies kept for a power loss, and record syscalls that disk faults cannot track.
@@ -61,8 +61,8 @@ class LiveDisks(Disks):
         for name, node in list(self._nodes.items()):
             node.synced.catch_up()
             for interface, effect in node.synced.not_followed.copy().items():
-                if interface not in self._not_followed:
-                    self._not_followed.add(interface)
+                if interface not in self._recorded_syscalls:
+                    self._recorded_syscalls.add(interface)
                     self._timeline.record(UntrackedSyscall(self._timeline.clock(), name, interface, effect))
 
     def compacts_after(self) -> int | None:

@@ -78,7 +78,7 @@ class ExternalClients:
         The timeline omits reads, and writes that the test is already recording in a `Cluster.record` block.
         """
         blocks = list(self._history.open_blocks.values()) if link.source == CLIENT else []
-        if any(_describes(request, write) for request in blocks):
+        if any(_accounts_for(request, write) for request in blocks):
             return ignore
         number = next(self._numbers)
         if decoded := write.request:
@@ -115,7 +115,7 @@ class ExternalClients:
         return True
 
 
-def _describes(recorded: Request, write: Write) -> bool:
+def _accounts_for(recorded: Request, write: Write) -> bool:
     """Return whether `recorded`, a request from `Cluster.record`, accounts for the `write` seen on the wire."""
     if not isinstance(recorded, REQUEST_TYPES):
         return not isinstance(recorded, Invoke)

@@ -38,7 +38,7 @@ class JoinManager:
     def _may_have_to_join(self, node: str) -> bool:
         return node in self._unconfirmed or self._state.membership().was_asked_to_leave(node, self._state.now_s)
 
-    def note(self, status: NodeStatus) -> None:
+    def record_evictions(self, status: NodeStatus) -> None:
         """Record the members that a leader has removed without a request, and their return."""
         state = self._state
         if status.role == "Leader" and state.lifecycle.has_been_ready and not state.is_forming:
@@ -76,13 +76,15 @@ class JoinManager:
         backend.processes.start(node)
         timeout_s = backend.plan.settings.client_timeout_s * backend.plan.settings.wait_factor
         try:
-            wait_until(lambda: self._votes(backend, node), f"{node} reports a leader and is a member", timeout_s)
+            wait_until(
+                lambda: self._is_active_member(backend, node), f"{node} reports a leader and is a member", timeout_s
+            )
         except WaitTimeoutError as error:
             return Response(Outcome.UNKNOWN, f"{node} was added, but {error}")
         self._unconfirmed.discard(node)
         return response
 
-    def _votes(self, backend: Backend, node: str) -> bool:
+    def _is_active_member(self, backend: Backend, node: str) -> bool:
         """Return whether the node reports a leader, and itself as a member."""
         status = backend.status(node)
         return status is not None and bool(status.leader) and node in status.members

@@ -33,13 +33,15 @@ CLIENT_BYPASS_ADVICE = (
     "start it with cluster.spawn, give its library cluster.network.address_map(), "
     "or make each node advertise its proxy, whose address is {public} in the system's config"
 )
-AS_A_ROLE = "faults do not reach an application's own ports; define the program as a role in the system config"
+APPLICATION_PORT_ADVICE = (
+    "faults do not reach an application's own ports; define the program as a role in the system config"
+)
 UNSEEN_REFUSALS = "only Linux counts refused connections; cut while a connection is open, or choose another mode"
 ACTIVITY_INTERVAL_S = 0.25
 """The time between two records of the links' activity."""
-CALM_ACTIVITY_INTERVAL_S = 1.0
-"""The interval once no fault has changed for `CALM_AFTER_S`. A cluster started by `up` may run all day."""
-CALM_AFTER_S = 60.0
+IDLE_ACTIVITY_INTERVAL_S = 1.0
+"""The interval once no fault has changed for `IDLE_AFTER_S`. A cluster started by `up` may run all day."""
+IDLE_AFTER_S = 60.0
 SUSPENSION_POLL_S = stalls.MIN_STALL_S / 4
 """The interval between checks for a suspended Toxiproxy, while all servers are running."""
 
@@ -198,8 +200,8 @@ class LiveLinks(Links):
 
     def _record_activity(self) -> None:
         now_s = self._timeline.clock()
-        is_calm = now_s > self._changed_s + CALM_AFTER_S
-        if now_s >= self._activity_noted_s + (CALM_ACTIVITY_INTERVAL_S if is_calm else ACTIVITY_INTERVAL_S):
+        is_idle = now_s > self._changed_s + IDLE_AFTER_S
+        if now_s >= self._activity_noted_s + (IDLE_ACTIVITY_INTERVAL_S if is_idle else ACTIVITY_INTERVAL_S):
             since_s, self._activity_noted_s = self._activity_noted_s, now_s
             if used := self.proxies.activity():
                 self._timeline.record(LinksUsed(round(now_s, 4), round(since_s, 4), tuple(used)))
@@ -313,7 +315,9 @@ class LiveLinks(Links):
                 with contextlib.suppress(ValueError):  # Another scan has just recorded it.
                     self._to_applications.remove(bypass)
                     destination, _, _ = bypass.detail.partition(";")
-                    self._timeline.record(Bypassed(self._timeline.clock(), bypass.link, f"{destination}; {AS_A_ROLE}"))
+                    self._timeline.record(
+                        Bypassed(self._timeline.clock(), bypass.link, f"{destination}; {APPLICATION_PORT_ADVICE}")
+                    )
 
     @property
     def scans_rarely(self) -> bool:

@@ -75,11 +75,11 @@ class LiveNode(LiveProgram):
         written = self.plan.folder / "node.log"
         return written if written.exists() else self.plan.folder / "stdout.log"
 
-    def watch(self) -> None:
+    def maintain(self) -> None:
         """Note when the node exits, and apply an active clock jump to new processes. Call this periodically."""
         if self.has_exited and self._exited_s is None:
             self._note_exit_unless_locked()
-        super().watch()
+        super().maintain()
 
     def _note_exit_unless_locked(self) -> None:
         if not self._faults.lock.acquire(blocking=False):

@@ -66,7 +66,7 @@ class LiveProcesses(Processes):
         self._state = state
         self.triggers = Triggers(nodes, self.faults, state.timeline)
         self._on_crash: OnCrash = "raise"
-        self._unraised: list[Exited] = []
+        self._pending_crashes: list[Exited] = []
         self._restarts = Counter[str]()
         self._announced: dict[str, RunningNode] = {}
         self._unannounced: list[Signalled] = []
@@ -104,7 +104,7 @@ class LiveProcesses(Processes):
         is_ready = self[node].is_ready()
         if is_ready:
             self._links.proxies.open_links_to(node)
-            self[node].watch()
+            self[node].maintain()
         return is_ready or node in self._joins.waiting
 
     def address(self, node: str) -> str:
@@ -159,13 +159,13 @@ class LiveProcesses(Processes):
                     self._applications[name].reap()
                 else:
                     self[name].observe_version()
-            self._end(stop_all)
+            self._run_stop(stop_all)
 
     def _kill_or_reap(self, name: str) -> Exited | None:
         program = self.program(name)
-        return self._end(program.kill_or_reap) if program.incarnation else None
+        return self._run_stop(program.kill_or_reap) if program.incarnation else None
 
-    def _end(self, stop: Callable[[], T]) -> T:
+    def _run_stop(self, stop: Callable[[], T]) -> T:
         """Return `stop()`, which ends processes. Scan for bypasses before it, and update the proxies after it."""
         if not (self._state.lifecycle.is_open and self._links.scans_rarely):
             self._links.scan_bypasses()
@@ -298,11 +298,11 @@ class LiveProcesses(Processes):
         match command_of_signal(node, signalled.signal):
             case Inject(Kill() | Shutdown() as stop):  # The node records the signal with its exit.
                 self.injector.adopt(stop, signalled.at_s)
-                self._end_unless_wanted(node, type(stop))
+                self._heal_if_supervised(node, type(stop))
             case Inject(Pause() as pause):
                 self._timeline.record(signalled)
                 self.injector.adopt(pause, signalled.at_s)
-                self._end_unless_wanted(node, Pause)
+                self._heal_if_supervised(node, Pause)
             case _:
                 if not any(isinstance(injection.fault, Pause) for injection in self.injector.active(node)):
                     return  # The recovery phase has paused it, and ends that by itself.
@@ -310,24 +310,24 @@ class LiveProcesses(Processes):
                 self.injector.heal([node], lambda fault: isinstance(fault, Pause))
         self._unannounced.append(signalled)
 
-    def _end_unless_wanted(self, node: str, kind: type[Kill | Shutdown | Pause]) -> None:
+    def _heal_if_supervised(self, node: str, kind: type[Kill | Shutdown | Pause]) -> None:
         if self._on_crash == "restart":  # Rounds and recovery phases expect that only their own faults are active.
             self.injector.heal([node], lambda fault: isinstance(fault, kind))
 
     # Exits
 
     def supervised(self) -> contextlib.AbstractContextManager[None]:
-        return self._reacting("restart")
+        return self._with_crash_policy("restart")
 
     def unsupervised(self) -> contextlib.AbstractContextManager[None]:
         """Keep crashes from interrupting waits during the block. In an interactive run, the user handles them."""
-        return self._reacting("ignore")
+        return self._with_crash_policy("ignore")
 
     @contextlib.contextmanager
-    def _reacting(self, on_crash: OnCrash) -> Iterator[None]:
+    def _with_crash_policy(self, on_crash: OnCrash) -> Iterator[None]:
         previous = self._on_crash
         self._on_crash = on_crash
-        self._unraised = []
+        self._pending_crashes = []
         try:
             yield
         finally:
@@ -344,7 +344,7 @@ class LiveProcesses(Processes):
             for node in exited:
                 self.responds(node)  # Raises DidNotStartError.
         self._reap(exited)
-        crashes, self._unraised = self._unraised, []
+        crashes, self._pending_crashes = self._pending_crashes, []
         if crashes:
             crash = crashes[0]
             raise NodeCrashedError(
@@ -379,7 +379,7 @@ class LiveProcesses(Processes):
                 if self._on_crash != "restart" and may_be_requested:
                     continue  # It stays down, as after `shutdown`. The checks decide whether it has crashed.
                 if self._on_crash != "restart" and is_crash(exited, evidence):
-                    self._unraised.append(exited)
+                    self._pending_crashes.append(exited)
                 elif self._restarts[node] < MAX_RESTARTS:
                     restarts = self._restarts[node]  # `start` resets the count.
                     self.start(node)

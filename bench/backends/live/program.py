@@ -61,7 +61,7 @@ class LiveProgram:
         incarnation = self.incarnation
         return incarnation is not None and not incarnation.process.alive
 
-    def watch(self) -> None:
+    def maintain(self) -> None:
         """Apply an active clock jump to processes that have started since it began. Call this periodically."""
         if self.faults.clock_offset_s:
             with self._faults.lock:
@@ -91,7 +91,7 @@ class LiveProgram:
                 has_moved = wall_clock.set_offset(psutil.Process(pid), self.faults.clock_offset_s)
                 if not has_moved:
                     failures[pid] = "it could not be stopped outside the clock's code"
-            except (OSError, psutil.Error) as error:  # It may just have exited or called exec. `watch` tries again.
+            except (OSError, psutil.Error) as error:  # It may just have exited or called exec. `maintain` tries again.
                 failures[pid] = str(error)
         return failures
 

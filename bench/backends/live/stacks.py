@@ -71,14 +71,14 @@ class LiveStacks(Stacks):
         pause_s = POLL_S
         while not stopping.wait(pause_s) and len(self._outages_s) < MAX_OUTAGES:
             since_s = state.now_s
-            results = healthy_majority_is_available(state.evidence()) if self._do_requests_fail() else []
+            results = healthy_majority_is_available(state.evidence()) if self._are_requests_failing() else []
             pause_s = max(POLL_S, (state.now_s - since_s) / CHECK_SHARE)
             outages_s = {result.since_s for result in results if result.verdict is Verdict.OUTAGE}
             if outages_s - self._outages_s:
                 self._outages_s |= outages_s
                 self.dump(DumpReason.OUTAGE)
 
-    def _do_requests_fail(self) -> bool:
+    def _are_requests_failing(self) -> bool:
         """Cheaply check whether all writes, or all linearizable reads, have failed for almost `settings.deadline_s`."""
         state = self._state
         since_s = state.now_s - state.plan.settings.deadline_s + POLL_S

@@ -39,11 +39,11 @@ class StatusLog:
         self._digests_due_s = 0.0
         self._digested: tuple[int, list[str]] | None = None
         """The index and the nodes of the last digests."""
-        self._have_failed: set[str] = set()
+        self._without_digest: set[str] = set()
         self._unreadable: dict[str, bool] = {}
         self._lock = threading.Lock()
 
-    def note(self, status: Status, incarnation: object) -> None:
+    def record(self, status: Status, incarnation: object) -> None:
         """Record the status, unless it repeats the last one of this `incarnation` and the leader is unchanged."""
         content = replace(status, at_s=0, since_s=0, applied_index=status.applied_index if status.digest else 0)
         with self._lock:
@@ -59,7 +59,7 @@ class StatusLog:
                 if (previous.role, previous.term) != (status.role, status.term):
                     self.note_change()
 
-    def note_client_error(self, node: str, error: str) -> None:
+    def record_client_error(self, node: str, error: str) -> None:
         """Record when status queries to `node` start or stop failing in client code. `error` is "" otherwise."""
         with self._lock:
             if self._unreadable.get(node, False) != bool(error):
@@ -110,8 +110,8 @@ class StatusLog:
         try:
             digest = self._digest(node, index)
         except NoDigestError as error:
-            if node not in self._have_failed:
-                self._have_failed.add(node)
+            if node not in self._without_digest:
+                self._without_digest.add(node)
                 self._timeline.record(DigestFailed(self._timeline.clock(), node, str(error)))
         else:
             if digest is not None:

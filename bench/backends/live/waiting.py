@@ -21,18 +21,18 @@ MAX_SLOW_PAUSE_S = 0.1
 
 
 def wait_until(
-    condition: Callable[[], T | None], what: str, timeout_s: float = 30.0, *, seen: Callable[[], str] | None = None
+    condition: Callable[[], T | None], what: str, timeout_s: float = 30.0, *, describe: Callable[[], str] | None = None
 ) -> T:
     """Poll `condition` and return its first truthy value.
 
-    Raises WaitTimeoutError. For its message, `what` describes the condition and `seen` returns the current state.
+    Raises WaitTimeoutError. For its message, `what` describes the condition and `describe` returns the current state.
     """
     polled_s = stalls.awake_s()
     deadline_s = polled_s + timeout_s
     pause_s = FIRST_PAUSE_S
     while not (result := condition()):
         if stalls.awake_s() > deadline_s:
-            last_status = seen() if seen is not None else ""
+            last_status = describe() if describe is not None else ""
             raise WaitTimeoutError(f"timed out after {timeout_s:g} s waiting until: {what}", last_status)
         slow_pause_s = min(SLOW_POLL_FACTOR * (stalls.awake_s() - polled_s), MAX_SLOW_PAUSE_S)
         time.sleep(max(pause_s, slow_pause_s))

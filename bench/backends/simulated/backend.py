@@ -189,11 +189,11 @@ class SimulatedBackend(Backend):
             if result:
                 return result
             if engine.now >= deadline_s:
-                seen = "".join(
+                states = "".join(
                     f"\n  {node}: {status or self._describe_unresponsive(node)}"
                     for node, status in self.statuses().items()
                 )
-                raise WaitTimeoutError(f"timed out after {timeout_s:g} s waiting until: {what}", seen)
+                raise WaitTimeoutError(f"timed out after {timeout_s:g} s waiting until: {what}", states)
             next_poll_s = min(deadline_s, engine.now + POLL_S)
             with self.processes.running_nodes():
                 while not simulator.changed and engine.step(next_poll_s):

@@ -52,14 +52,14 @@ class SimulatedClientGroup(ClientGroup):
 
         def on_complete(operation: Operation) -> None:
             self._in_flight -= 1
-            self._keeping_failure(client.on_response, operation)
+            self._call_storing_failure(client.on_response, operation)
             self._schedule_next(client, operation.completed_s - operation.invoked_s)
 
         # Count the request afterwards: `call` raises ValueError for one that cannot be sent.
-        self._keeping_failure(self._call, client.number, node, client.next_request, on_complete)
+        self._call_storing_failure(self._call, client.number, node, client.next_request, on_complete)
         self._in_flight += 1
 
-    def _keeping_failure(self, step: Callable[..., object], *arguments: object) -> None:
+    def _call_storing_failure(self, step: Callable[..., object], *arguments: object) -> None:
         """Call `step(*arguments)`. Store any exception before re-raising it, since the scenario might swallow it."""
         try:
             step(*arguments)

@@ -57,9 +57,9 @@ class Environment:
         broken = [call for call in self._outstanding.values() if call.node == node]
         for call in broken:
             call.answered = True
-            self._settle(call, requests.CONNECTION_LOST)
+            self._complete_call(call, requests.CONNECTION_LOST)
 
-    def _settle(self, call: ClientCall, response: Response) -> None:
+    def _complete_call(self, call: ClientCall, response: Response) -> None:
         if self._outstanding.pop(id(call), None) is not None:
             self.changed = True
             call.done(response)

@@ -237,9 +237,9 @@ class SimulatedProcesses(Processes):
     def _start_process(self, node: str, bootstrap: bool) -> None:
         self.starts[node] += 1
         self._state.timeline.record(Started(self._state.now_s, node))
-        first = self._simulator.initial_configuration(self._state.plan.members) if bootstrap else None
+        configuration = self._simulator.initial_configuration(self._state.plan.members) if bootstrap else None
         with self.running_nodes():
-            self._nodes[node].start(first)
+            self._nodes[node].start(configuration)
 
     @contextlib.contextmanager
     def running_nodes(self) -> Iterator[None]:
@@ -254,17 +254,17 @@ class SimulatedProcesses(Processes):
             self._state.violation = self._state.violation or error
             raise
         except Exception as error:
-            if not self._crash_at(error):
+            if not self._record_crash(error):
                 raise
 
-    def _crash_at(self, error: Exception) -> bool:
+    def _record_crash(self, error: Exception) -> bool:
         """Record the error as a crash of the node whose code raised it, and kill it. Return False if no node did."""
         where = traceback.extract_tb(error.__traceback__)[-1]
         receivers = [frame.f_locals.get("self") for frame, _ in traceback.walk_tb(error.__traceback__)]
         owners = [receiver for receiver in receivers if isinstance(receiver, SimulatedProcess | SimulatedNode)]
         if NODE_PACKAGE not in Path(where.filename).parents or not owners:
             return False
-        node = owners[0].raft.id if isinstance(owners[0], SimulatedProcess) else owners[0].name
+        node = owners[0].name
         printed = f"{type(error).__name__} in {where.name}, line {where.lineno}: {error}".removesuffix(": ")
         self._state.timeline.record(Exited(self._state.now_s, node, printed=printed))
         self._nodes[node].kill()

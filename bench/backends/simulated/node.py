@@ -86,8 +86,8 @@ class SimulatedNode:
 
     # Lifecycle and faults
 
-    def start(self, first: Configuration | None = None) -> None:
-        """Start the node from its disk. With `first`, bootstrap a cluster with that configuration."""
+    def start(self, bootstrap: Configuration | None = None) -> None:
+        """Start the node from its disk. With `bootstrap`, create a cluster with that configuration."""
         assert self.process is None, f"{self.name} is already running"
         simulator = self._simulator
         self._incarnations += 1
@@ -100,7 +100,7 @@ class SimulatedNode:
             self.process.report_restored()
         simulator.observer.started(self.name, server.raft, self.clock, simulator.engine.now)
         simulator.changed = True
-        self.process.step(() if first is None else (Bootstrap(first),))
+        self.process.step(() if bootstrap is None else (Bootstrap(bootstrap),))
 
     def _load_server(self) -> Server:
         settings = self._simulator.settings.node

@@ -146,7 +146,7 @@ class SimulatedProcess:
                 self.host.send(effects.messages_before_fsync, server.peers.addresses)
             self._start_fsync(effects)
         else:
-            self._carry_out(effects, now)
+            self._apply_effects(effects, now)
 
     def _start_fsync(self, effects: Effects) -> None:
         self._busy = True
@@ -185,11 +185,11 @@ class SimulatedProcess:
 
     def _finish_step(self, effects: Effects) -> None:
         self._busy = False
-        self._carry_out(effects, self.clock.at(self.simulator.engine.now))
+        self._apply_effects(effects, self.clock.at(self.simulator.engine.now))
         if self._inbox and not self.dead:
             self._drain_inbox()
 
-    def _carry_out(self, effects: Effects, now: float) -> None:
+    def _apply_effects(self, effects: Effects, now: float) -> None:
         """Once a Raft step is persisted, send its messages and responses, and start any snapshot or compaction."""
         host = self.host
         simulator = self.simulator

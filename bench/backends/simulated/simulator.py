@@ -61,21 +61,21 @@ class Simulator(Environment):
         """Send a client request to a node. Call `done` with the operation when it completes or times out."""
         number = self.history.invoked(client, node, request, self.engine.now)
 
-        def settled(response: Response) -> None:
+        def on_response(response: Response) -> None:
             now_s = self.engine.now
             self.add_to_digest(now_s, "client", (client, response.outcome, response.result, response.modify_index))
             done(self.history.completed(number, response, now_s))
 
         if isinstance(request, Join) and not request.address:
             request = msgspec.structs.replace(request, address=self.nodes[request.node].address)
-        call = ClientCall(client, node, request, self.acknowledged_index, settled)
+        call = ClientCall(client, node, request, self.acknowledged_index, on_response)
         self._outstanding[id(call)] = call
         self.network.from_node[CLIENT][node].send(call)
         self.engine.after(self.settings.client_timeout_s, self._time_out, call)
 
     def _on_response(self, delivery: tuple[ClientCall, Response]) -> None:
         call, response = delivery
-        self._settle(call, response)
+        self._complete_call(call, response)
 
     def _time_out(self, call: ClientCall) -> None:
-        self._settle(call, requests.NO_RESPONSE)
+        self._complete_call(call, requests.NO_RESPONSE)

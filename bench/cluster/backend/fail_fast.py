@@ -21,7 +21,7 @@ CPU_SHARE = 0.05
 """The fraction of a core spent on checks, unless that would leave more than `LONG_PAUSE_S` between two of them."""
 LONG_PAUSE_S = 2.0
 MAX_CPU_SHARE = 0.15
-CALM_BEFORE_HEAL_S = 0.2
+STABLE_BEFORE_HEAL_S = 0.2
 """How long the faults must be unchanged before a check may delay a heal. An earlier delay could hide a race."""
 
 
@@ -86,7 +86,7 @@ class FailFastMonitor:
         if not self._policy.keeps_faults:
             return
         changes_s = (record.at_s for record in reversed(self._timeline) if isinstance(record, FaultBegan | FaultEnded))
-        if self._timeline.clock() >= next(changes_s, -math.inf) + CALM_BEFORE_HEAL_S:
+        if self._timeline.clock() >= next(changes_s, -math.inf) + STABLE_BEFORE_HEAL_S:
             self.check()
 
     def check_if_due(self) -> None:

@@ -120,7 +120,9 @@ class Injector:
 
     def waiting(self) -> list[Fault]:
         """Return the faults whose trigger has not fired yet."""
-        return [injection.fault for injection in self._injections if injection.fault.on and not _has_hit(injection)]
+        return [
+            injection.fault for injection in self._injections if injection.fault.on and not _has_triggered(injection)
+        ]
 
     def hits(self, targets: Collection[Target], kind: type[Fault] = Fault) -> Counter[str]:
         """Return how much traffic or how many syscalls the active `kind` faults have affected on `targets`, by unit."""
@@ -170,7 +172,7 @@ class Injector:
             yield injection.targets
             if fault.on and wait_s:
                 with contextlib.suppress(WaitTimeoutError):  # The fault has then missed.
-                    self._backend.wait_until(partial(_has_hit, injection), f"{fault.phrase} {fault.on}", wait_s)
+                    self._backend.wait_until(partial(_has_triggered, injection), f"{fault.phrase} {fault.on}", wait_s)
 
     def begin(self, fault: AnyFault, *, must_hit: bool = True) -> tuple[Target, ...]:
         """Inject a fault until `heal`, and return the affected nodes or links.
@@ -200,7 +202,7 @@ class Injector:
     def heal(self, targets: Collection[Target], selects: Callable[[Fault], bool]) -> None:
         """End the faults on `targets` for which `selects` is true, even those of open ``with`` blocks."""
         self.keep_on_failure.run_deferred()
-        self._validate(targets)
+        self._require_links(targets)
         # Restart stopped nodes last, after all other faults have ended.
         for injection in sorted(self._injections, key=lambda injection: isinstance(injection.fault, Stop)):
             if selects(injection.fault):
@@ -287,7 +289,7 @@ class Injector:
             return self._arm(fault, fault.on, resolve)
         number = next(self._numbers)
         targets = tuple(fault.find_targets(backend.nodes, resolve_and_remember))
-        self._validate(targets)
+        self._require_links(targets)
         self._check_endpoints(fault, targets)
         if not targets and resolve == self.resolve:  # In a schedule, two roles may mean one node by chance.
             raise UserError(f"cannot inject {type(fault).__name__}: there are no such links; name other nodes")
@@ -380,7 +382,7 @@ class Injector:
             problem = f"{listed(damaged)} would not be a minority of {counted(len(members), 'member')}"
             raise UserError(f"cannot damage a file of {node}: {problem}; damage fewer nodes, or use more")
 
-    def _validate(self, targets: Collection[Target]) -> None:
+    def _require_links(self, targets: Collection[Target]) -> None:
         """Raise ValueError if a link among `targets` does not exist."""
         for link in targets:
             if isinstance(link, Link) and link not in self._backend.links.faults.states:
@@ -400,6 +402,6 @@ class Injector:
             raise UserError(f"cannot inject {type(fault).__name__} on {target}: {problem}")
 
 
-def _has_hit(injection: Injection) -> bool:
+def _has_triggered(injection: Injection) -> bool:
     hits = injection.handle.hits(injection.targets)
     return bool(hits and hits.amount) or not injection.targets

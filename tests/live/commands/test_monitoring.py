@@ -18,7 +18,7 @@ import pytest
 import requests
 
 from bench.backends.live.backend import LiveCluster
-from bench.backends.live.monitoring.files import CONFIGURATION, FILES, faster, write_configuration
+from bench.backends.live.monitoring.files import CONFIGURATION, FILES, divide_durations, write_configuration
 from bench.backends.live.monitoring.prometheus import Prometheus, find_prometheus, running_prometheus
 from bench.backends.live.ports import Ports
 from bench.backends.live.waiting import wait_until
@@ -45,7 +45,7 @@ def test_alert_rules_pass_their_promtool_cases(promtool: str, tmp_path: Path, ti
     write_configuration(tmp_path, times)
     cases = tmp_path / CASES.name
     (named,) = (line for line in CASES.read_text().splitlines() if line.endswith(ALERTS.name))
-    cases.write_text(faster(CASES.read_text().replace(named, f"  - {ALERTS.name}"), times))
+    cases.write_text(divide_durations(CASES.read_text().replace(named, f"  - {ALERTS.name}"), times))
     result = run_promtool(promtool, "test", "rules", str(cases))
     assert result.returncode == 0, result.stdout.decode()
 
@@ -79,7 +79,9 @@ def prometheus_of(cluster: LiveCluster) -> Prometheus:
 def run_query(cluster: LiveCluster, query: str) -> dict[str, float]:
     """Run a query and return its values by node, state or instance."""
     labels = ("node_id", "state", "instance")
-    response = requests.get(f"{prometheus_of(cluster).url}/api/v1/query", {"query": faster(query, FASTER)}, timeout=10)
+    response = requests.get(
+        f"{prometheus_of(cluster).url}/api/v1/query", {"query": divide_durations(query, FASTER)}, timeout=10
+    )
     return {
         next((series["metric"][label] for label in labels if label in series["metric"]), ""): float(series["value"][1])
         for series in response.json()["data"]["result"]

@@ -50,7 +50,7 @@ class Launcher:
         return self._output.read_text().splitlines() if self._output.exists() else []
 
     def wait_for_line(self, line: str) -> None:
-        wait_until(lambda: line in self.output(), f"{line} is printed", seen=lambda: str(self.output()))
+        wait_until(lambda: line in self.output(), f"{line} is printed", describe=lambda: str(self.output()))
 
     def run(self, interceptor: SyscallInterceptor, program: str, *arguments: object) -> list[str]:
         """Run a program, assert that it succeeds, and return its output lines."""

@@ -60,7 +60,7 @@ class Memory:
         return node
 
     def wait_until_ready(self) -> None:
-        wait_until(lambda: "ready" in self.output.read_text(), "the node is ready", seen=self.output.read_text)
+        wait_until(lambda: "ready" in self.output.read_text(), "the node is ready", describe=self.output.read_text)
 
     def left(self) -> int:
         keys = [line.split()[0] for line in Path("/proc/sysvipc/shm").read_text().splitlines()]

@@ -70,7 +70,7 @@ def test_signal_stops_all_clusters_and_reports_finished_attempts(
 ) -> None:
     """A terminal signals the whole process group, and `kill` a single process."""
     replay = bench("replay", RELIABLE_CASE, "--backend", "live", "--jobs", "2", "--attempts", "99", "--json")
-    wait_until(lambda: re.search("(?m)^INVALID", replay.stdout()), "the first attempt ends", 60, seen=replay.stdout)
+    wait_until(lambda: re.search("(?m)^INVALID", replay.stdout()), "the first attempt ends", 60, describe=replay.stdout)
     wait_until(lambda: len(list(tmp_path.glob("forget_vote/*/nodes/n1/trace.jsonl"))) > 2, "others are under way")
     started = psutil.Process(replay.pid).children(recursive=True)
     send(replay.pid, number)

@@ -40,7 +40,7 @@ def start(tmp_path: Path) -> Iterator[Start]:
         )
         exits.callback(process.kill)
         wait_until(
-            lambda: sign in output.read_text() and len(process.pids()) > 1, "it has started", seen=output.read_text
+            lambda: sign in output.read_text() and len(process.pids()) > 1, "it has started", describe=output.read_text
         )
         return process
 
@@ -58,7 +58,7 @@ def assert_stuck_at(process: ManagedProcess, expected: Sequence[tuple[int, str]]
             any(stack.count == count and text in stack.frames[0] for stack in stacks) for count, text in expected
         )
 
-    wait_until(has_all, f"the stacks have {expected}", seen=lambda: str(stacks))
+    wait_until(has_all, f"the stacks have {expected}", describe=lambda: str(stacks))
     assert process.alive
     assert psutil.Process(process.pids()[-1]).status() != psutil.STATUS_STOPPED
 

@@ -17,7 +17,7 @@ MAX_SPEEDUP = 60
 """At this speed-up, Prometheus scrapes four times per second."""
 
 
-def faster(text: str, times: int) -> str:
+def divide_durations(text: str, times: int) -> str:
     """Divide every duration in `text`, such as 30s or 5m, by `times`."""
 
     def divide(match: re.Match[str]) -> str:
@@ -32,7 +32,7 @@ def write_configuration(folder: Path, speedup: int) -> None:
     """Copy Prometheus's configuration and alert rules to `folder`, with all durations divided by `speedup`."""
     folder.mkdir(parents=True, exist_ok=True)
     for file in filter(Path.is_file, FILES.iterdir()):
-        (folder / file.name).write_text(faster(file.read_text(), speedup))
+        (folder / file.name).write_text(divide_durations(file.read_text(), speedup))
 
 
 def write_targets(folder: Path, targets: Mapping[str, Address]) -> None:

@@ -26,8 +26,8 @@ def test_a_request_to_remove_an_evicted_member_is_not_its_return() -> None:
     backend.state.plan = plan(2, system="etcd")
     joins = JoinManager(backend.state, joins_before_start=False)
     without_n2 = NodeStatus("n1", "Leader", addresses={"n1": "n1:1"})
-    joins.note(without_n2)
+    joins.record_evictions(without_n2)
     backend.history.invoked(0, "n1", Leave("n2"), backend.now_s)
-    joins.note(without_n2)
+    joins.record_evictions(without_n2)
     assert backend.membership().was_asked_to_leave("n2", backend.now_s)
     assert [(eviction.node, eviction.is_back) for eviction in select(backend.timeline, Evicted)] == [("n2", False)]

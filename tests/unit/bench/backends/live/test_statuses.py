@@ -28,9 +28,9 @@ def status(at_s: float, node: str = "n1", role: str = "Leader", term: int = 2, d
 def test_a_status_is_recorded_if_it_adds_evidence(later: list[Status], incarnation: int, recorded_s: list[int]) -> None:
     backend = SimulatedCluster(plan(2)).backend
     log = StatusLog(backend.timeline, lambda *_: None)
-    log.note(status(1), 0)
+    log.record(status(1), 0)
     for each in later:
-        log.note(each, incarnation)
+        log.record(each, incarnation)
     assert [status.at_s for status in select(backend.timeline, Status)] == recorded_s
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.backends.live.monitoring.files import FILES, TARGETS, faster, write_configuration, write_targets
+from bench.backends.live.monitoring.files import FILES, TARGETS, divide_durations, write_configuration, write_targets
 from faults.links import Address
 
 METRICS = ("state", "is_leader", "leader_changes_total", "peers_total", "last_index", "commit_index", "applied_index")
@@ -25,7 +25,7 @@ METRICS = ("state", "is_leader", "leader_changes_total", "peers_total", "last_in
     ],
 )
 def test_faster_divides_only_durations(text: str, times: int, expected: str) -> None:
-    assert faster(text, times) == expected
+    assert divide_durations(text, times) == expected
 
 
 def test_every_metric_of_konsuls_document_has_a_panel() -> None:
