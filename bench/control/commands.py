@@ -69,7 +69,7 @@ class Commands:
         self.table = {name: self._command(name) for name in NAMES}
 
     def _command(self, name: str) -> CommandHandler:
-        """Return a request type with the parameters of the method `name`, and a handler that calls that method."""
+        """Return a struct with the parameters of the method `name`, and a handler that calls the method with one."""
         method = getattr(self, name.replace("-", "_"))
         fields = []
         for parameter in inspect.signature(method, eval_str=True).parameters.values():
@@ -216,7 +216,7 @@ class Commands:
         return self._application_row(name)
 
     def output(self, name: str, first_line: Annotated[int, msgspec.Meta(ge=0)] = 0) -> dict[str, Any]:
-        """Return an application's `lines` from `first_line` on, and `exit_code` or None. That exit fails no check."""
+        """Return an application's `lines` from `first_line` on, and any `exit_code`, which then cannot fail the run."""
         applications = self._backend.processes.applications
         application = applications[require_known("application", name, applications)]
         exit_code = application.exit_code  # First, so that no line can follow.
@@ -481,7 +481,7 @@ def _one_or_several(nodes: tuple[str, ...]) -> str | tuple[str, ...]:
 
 
 def _describe_outcome(operation: Operation) -> str:
-    """Describe the outcome of a request for a comment in a test."""
+    """Describe the outcome of a request, such as "refused", for a comment in the generated test."""
     if not operation.ok:
         return "refused" if operation.outcome is Outcome.FAILED else "not confirmed"
     if not isinstance(operation.request, Get):

@@ -58,7 +58,7 @@ def name_suffix(name: str) -> str:
 
 @contextlib.contextmanager
 def marked_as_starting(name: str) -> Iterator[None]:
-    """List the cluster as `starting` until any process registers it, or the block ends."""
+    """Show other commands that this cluster is starting, until it is registered or the block ends."""
     file = _file(name, ".starting")
     file.parent.mkdir(parents=True, exist_ok=True)
     with file.open("w+b") as lock:
@@ -117,12 +117,12 @@ def look_up(name: str) -> RegistryEntry | None:
 
 
 def is_taken(name: str) -> bool:
-    """Return whether a process holds the lock for this name."""
+    """Return whether a live process has reserved this cluster name."""
     return _would_block(_file(name, ".lock"), fcntl.LOCK_SH)
 
 
 def starting() -> list[str]:
-    """Return the sorted names of the clusters that are `marked_as_starting`, but have not registered yet."""
+    """Return the sorted names of the clusters whose `up` is running, but does not accept commands yet."""
     files = (state_folder() / "clusters").glob("*.starting")
     return sorted(file.stem for file in files if _would_block(file, fcntl.LOCK_EX))
 

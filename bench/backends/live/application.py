@@ -102,7 +102,7 @@ class LiveApplication(LiveProgram):
         super().enforce_on_process(previous, state)
 
     def _stop_at_exec_if_needed(self, interceptor: SyscallInterceptor) -> None:
-        """During a clock jump, stop processes after exec (which resets their clock) until `maintain` shifts it again."""
+        """During a clock jump, stop processes after exec (which resets their clock) until `maintain` shifts it."""
         interceptor.stops_after_exec = bool(self.faults.clock_offset_s) and seccomp.can_stop_after_call()
         self._has_stopped_at_exec |= interceptor.stops_after_exec
 
@@ -127,7 +127,7 @@ class LiveApplication(LiveProgram):
         )
 
     def reap(self) -> None:
-        """Record an exit that the bench has not caused. After a non-zero one, the next `check` raises."""
+        """If the application has exited by itself, record that. A non-zero status makes the next `check` raise."""
         if self.has_exited:
             with self._faults.lock:
                 if self.has_exited:

@@ -99,7 +99,7 @@ def _process_settings() -> Iterator[None]:
 
 
 class LiveBackend(Backend):
-    """Real processes of the plan's system. Files go to `recording`; `server` is the Toxiproxy binary."""
+    """A cluster of real processes. `recording` stores the run's files, and `server` is the Toxiproxy binary."""
 
     def __init__(
         self,
@@ -205,7 +205,7 @@ class LiveBackend(Backend):
             self.processes.set_version(name, version)
 
     def stop_recording(self) -> None:
-        """Record the last bypasses and versions, then end the run's recording. The cluster keeps running."""
+        """Stop recording the run, after a last scan of proxy bypasses and node versions. The cluster keeps running."""
         self.links.wait_for_scan()
         self.links.scan_bypasses()
         for node in self._nodes.values():
@@ -466,7 +466,7 @@ class LiveBackend(Backend):
 
 
 class LiveCluster(Cluster):
-    """A `Cluster` on a `LiveBackend`, whose arguments it takes."""
+    """A `Cluster` of real processes. `on_error` goes to `Injector`, and the other arguments to `LiveBackend`."""
 
     def __init__(self, plan: Plan, recording: RunFiles, *, on_error: OnError | None = None, **options: Any) -> None:
         self.backend: LiveBackend = LiveBackend(plan, recording, **options)

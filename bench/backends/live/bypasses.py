@@ -32,7 +32,6 @@ class Bypasses:
         self._udp_ports = udp_ports
         self._routes: list[Route] = []
         self._port_names: dict[int, str] = {}
-        """The name of each port at which a node listens."""
         self._known_ports: set[int] = set()
         self._intercepted: set[str] = set()
         """The nodes whose connections the interceptor sees. It misses those of a 32-bit program."""
@@ -51,7 +50,7 @@ class Bypasses:
         return frozenset(link for link, _ in self._reported.copy())
 
     def scan(self, pids: Mapping[str, Collection[int]], destinations: Mapping[str, set[SocketAddress]]) -> list[Bypass]:
-        """Return the bypasses that no earlier scan found, one per link and protocol.
+        """Return the newly found cases of traffic that avoids the proxies, at most one per link and protocol.
 
         `pids` has each node's processes, and `destinations` the addresses it has sent to, which this call empties.
         The nodes' open TCP connections are checked too if the syscall interceptor has missed a node.

@@ -25,7 +25,7 @@ def why_unsupported_here(need: str, system: SystemSpec) -> str | None:
 
 
 def unsupported_here(system: SystemSpec) -> frozenset[str]:
-    """Return the capabilities that live clusters of `system` lack here. Raises UserError if it cannot be loaded."""
+    """Return the capabilities, such as "clock_jump", that `system` or this machine lacks. May raise UserError."""
     definition = system.definition
     lacking = {need for need in (*CAPABILITIES, *FUNCTIONS) if definition.why_unsupported(need)}
     candidates = (*NOT_LIVE, *NEEDS_INTERCEPTOR, "clock_jump", "upgrades", "packet_drops", "strand")

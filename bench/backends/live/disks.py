@@ -1,4 +1,4 @@
-"""The data folders of live nodes, and the faults that change them between two incarnations."""
+"""The data folders of live nodes, and the faults that change them while a node is down."""
 
 import random
 import stat
@@ -23,7 +23,7 @@ MAX_KEPT_BYTES = 16 << 20
 
 
 def power_loss_hits(node: str, loss: DataLoss, *, is_unused: bool) -> Hits:
-    """Count the unsynced bytes that a power loss discarded, with the reason if it missed the node's data.
+    """Count the unsynced bytes that a power loss discarded. `missed` says why if it did not reach the node's files.
 
     `is_unused` means that clients have written, but no node's data folder has changed.
     """

@@ -39,7 +39,7 @@ class JoinManager:
         return node in self._unconfirmed or self._state.membership().was_asked_to_leave(node, self._state.now_s)
 
     def record_evictions(self, status: NodeStatus) -> None:
-        """Record the members that a leader has removed without a request, and their return."""
+        """If `status` is a leader's, record the members that it has dropped without a leave request, or re-added."""
         state = self._state
         if status.role == "Leader" and state.lifecycle.has_been_ready and not state.is_forming:
             listed = (status.name, *status.members)
@@ -85,7 +85,6 @@ class JoinManager:
         return response
 
     def _is_active_member(self, backend: Backend, node: str) -> bool:
-        """Return whether the node reports a leader, and itself as a member."""
         status = backend.status(node)
         return status is not None and bool(status.leader) and node in status.members
 

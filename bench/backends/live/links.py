@@ -38,7 +38,6 @@ APPLICATION_PORT_ADVICE = (
 )
 UNSEEN_REFUSALS = "only Linux counts refused connections; cut while a connection is open, or choose another mode"
 ACTIVITY_INTERVAL_S = 0.25
-"""The time between two records of the links' activity."""
 IDLE_ACTIVITY_INTERVAL_S = 1.0
 """The interval once no fault has changed for `IDLE_AFTER_S`. A cluster started by `up` may run all day."""
 IDLE_AFTER_S = 60.0
@@ -154,7 +153,7 @@ class LiveLinks(Links):
                 self._datagram_relay.add_route(route)
 
     def follow_connections(self, interceptor: SyscallInterceptor) -> None:
-        """Let a program's interceptor report the connections that it opens and half-closes."""
+        """Make a program's syscall interceptor report new and half-closed connections to these links."""
         interceptor.admits = self.proxies.admits
         interceptor.on_half_close = self._on_half_close
 
@@ -340,7 +339,7 @@ class LiveLinks(Links):
             self._last_scan.result()
 
     def _scan_client_links(self, also_watch: Collection[Link] = ()) -> None:
-        """Record the clients that have bypassed a faulty link. Then watch the faulty links and `also_watch`."""
+        """Record clients that reached a node's real port during a fault. Then watch faulty links and `also_watch`."""
         faulty = {link for link, state in self.faults.states.items() if state != UP}.union(also_watch)
         watched: dict[Address, str] = {}
         for name, node in self._nodes.items():

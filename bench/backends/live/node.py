@@ -62,7 +62,6 @@ class LiveNode(LiveProgram):
         self._ending_signal: signal.Signals | None = None
         """The external signal that ended the process, once `_exited_s` is set."""
         self._pausing_signal: signal.Signals | None = None
-        """The last result of `ManagedProcess.pausing_signal`."""
         self._log_offset = 0
         self._lines: list[str] = []
         """The node's lines in the merged log, up to the byte `_log_offset`."""
@@ -71,12 +70,11 @@ class LiveNode(LiveProgram):
 
     @property
     def log(self) -> Path:
-        """The file with the node's own log."""
         written = self.plan.folder / "node.log"
         return written if written.exists() else self.plan.folder / "stdout.log"
 
     def maintain(self) -> None:
-        """Note when the node exits, and apply an active clock jump to new processes. Call this periodically."""
+        """Store the time of an exit, and apply an active clock jump to new processes. Call this periodically."""
         if self.has_exited and self._exited_s is None:
             self._note_exit_unless_locked()
         super().maintain()
@@ -277,7 +275,7 @@ class LiveNode(LiveProgram):
         return self._note_exit()
 
     def _note_exit(self) -> float:
-        """Return the time at which the exit was first seen."""
+        """Store the current time as the exit time, unless one is already stored, and return the exit time."""
         if self._exited_s is None:
             self._exited_s = self._timeline.clock()
             self._is_first_start = not self._cluster.lifecycle.has_been_ready
@@ -286,7 +284,7 @@ class LiveNode(LiveProgram):
     # Faults
 
     def assume_synced(self) -> None:
-        """Count the node's files as synced. A host without the interceptor has no power loss, and tracks no files."""
+        """Treat the node's files as fsynced, so that they survive a power loss. Does nothing without an interceptor."""
         if "interceptor" not in host.LACKS:
             self.synced.assume_synced()
 

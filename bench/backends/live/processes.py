@@ -166,7 +166,7 @@ class LiveProcesses(Processes):
         return self._run_stop(program.kill_or_reap) if program.incarnation else None
 
     def _run_stop(self, stop: Callable[[], T]) -> T:
-        """Return `stop()`, which ends processes. Scan for bypasses before it, and update the proxies after it."""
+        """Call `stop` to end processes. First scan their sockets for proxy bypasses, and then update the proxies."""
         if not (self._state.lifecycle.is_open and self._links.scans_rarely):
             self._links.scan_bypasses()
         self._links.proxies.count_bytes()
@@ -362,7 +362,7 @@ class LiveProcesses(Processes):
         return [name for name, node in self._nodes.items() if node.incarnation is None]
 
     def _reap(self, nodes: Iterable[str]) -> None:
-        """Record the exits of these nodes, and restart those that should run."""
+        """Record the exits of these nodes. Restart members after an expected exit, or any exit in `supervised`."""
         for node in nodes:
             with self.faults.lock:
                 self._adopt_signal(node)
@@ -386,7 +386,7 @@ class LiveProcesses(Processes):
                     self._restarts[node] = restarts + 1
 
     def announcements(self) -> Iterator[str]:
-        """Yield a message for each external signal and each unrequested exit since the last call."""
+        """Yield a message for each signal from the user and each node that has exited by itself since the last call."""
         with self.faults.lock:  # The bench holds it from its own kill until it has reaped the node.
             for name in [name for name, node in self._nodes.items() if node.has_exited]:
                 self._adopt_signal(name)

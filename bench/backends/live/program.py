@@ -14,7 +14,6 @@ from faults.unpatched import time
 CLOCK_ATTEMPTS = 5
 """The retries before a clock jump counts as missed. An attempt can fail because its process is just calling exec."""
 CLOCK_RETRY_S = 0.02
-"""The pause before each retry."""
 
 
 class LiveProgram:
@@ -68,7 +67,7 @@ class LiveProgram:
                 self._set_clock()
 
     def enforce_on_process(self, previous: NodeState, state: NodeState) -> None:
-        """Move the clock, pause or resume, as `state` requires."""
+        """Shift the process's clock, pause it or resume it, when its faults change from `previous` to `state`."""
         incarnation = self.incarnation
         if incarnation is None or self.has_exited:
             return

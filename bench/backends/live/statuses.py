@@ -44,7 +44,7 @@ class StatusLog:
         self._lock = threading.Lock()
 
     def record(self, status: Status, incarnation: object) -> None:
-        """Record the status, unless it repeats the last one of this `incarnation` and the leader is unchanged."""
+        """Record the status, unless the same process (`incarnation`) last reported it and the leader is unchanged."""
         content = replace(status, at_s=0, since_s=0, applied_index=status.applied_index if status.digest else 0)
         with self._lock:
             last = self._last.get((status.node, status.key))

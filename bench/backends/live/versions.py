@@ -47,7 +47,7 @@ def fetch_version(system: SystemSpec, name: str | None) -> SystemDefinition:
 
 
 class Footprint:
-    """The launch settings and files with which a node ran one version. Files in its own `folder` do not count."""
+    """The command and program files of one node version, used to verify an upgrade. Files in `folder` are ignored."""
 
     def __init__(self, launch: NodeLaunch, folder: Path) -> None:
         self.version = launch.version
@@ -78,7 +78,7 @@ class Footprint:
         self._paths |= self._in_release(" ".join((*arguments, *variables, mapped_files)))
 
     def _in_release(self, text: str) -> set[Path]:
-        """Return the paths within the version's folder that the text names."""
+        """Return the existing paths in `text` that are inside the folder where this version is installed."""
         folders = "|".join(re.escape(str(folder)) for folder in (self._release, self._release.resolve()))
         # The folder is followed by a path within it, or by nothing that would make it a longer name.
         pattern = rf"({folders})(/({WORD.pattern})?|(?![\w.-]))"

@@ -17,7 +17,6 @@ MAX_PAUSE_S = 0.02
 SLOW_POLL_FACTOR = 4
 """The minimum pause as a multiple of the poll's duration, so that slow polls do not starve the nodes of CPU."""
 MAX_SLOW_PAUSE_S = 0.1
-"""The limit of the pause after a slow poll."""
 
 
 def wait_until(

@@ -206,7 +206,7 @@ class SimulatedBackend(Backend):
 
 
 class SimulatedCluster(Cluster):
-    """A `Cluster` on a `SimulatedBackend`, whose arguments it takes."""
+    """A `Cluster` in virtual time. `on_error` goes to `Injector`, and the other arguments to `SimulatedBackend`."""
 
     def __init__(
         self, plan: Plan, recorder: Recorder | None = None, *, on_error: OnError | None = None, **options: Any

@@ -18,7 +18,6 @@ USUAL_SPREAD_S = 0.002
 USUAL_SHARE = 0.98
 """The share of ordinary fsyncs. The other one in fifty has a latency spike."""
 MAX_SPIKE_S = 0.02
-"""The maximum extra latency of a spike."""
 
 NO_SPACE = "no space left on device"
 IO_ERROR = "input/output error"

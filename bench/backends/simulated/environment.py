@@ -17,7 +17,7 @@ from node.seeded_bugs import Parts
 
 
 class Environment:
-    """The engine, network, observer and client connections. `Simulator` adds the nodes."""
+    """The state that all simulated nodes share: the event queue, network, observer and open client requests."""
 
     def __init__(self, seed: int, names: Iterable[str], settings: Settings, parts: Parts, observer: Observer) -> None:
         self.engine = Engine(seed)

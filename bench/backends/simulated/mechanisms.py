@@ -74,7 +74,7 @@ class SimulatedDisks(Disks):
 
 
 class SimulatedProcesses(Processes):
-    """The processes of a `simulator`'s nodes."""
+    """The fault operations on simulated nodes: starts, kills, pauses, clock drift and address changes."""
 
     backend: Backend
     """The backend, which queries the nodes, sends their joins, and advances time during a shutdown."""
@@ -243,9 +243,9 @@ class SimulatedProcesses(Processes):
 
     @contextlib.contextmanager
     def running_nodes(self) -> Iterator[None]:
-        """Record violations, and turn an exception in node code into a crash. Wrap every call that runs nodes.
+        """During the block, store invariant violations, and turn an exception in node code into a crash of that node.
 
-        Exceptions from the bench or a scenario propagate unchanged.
+        Wrap every call that runs nodes. Exceptions from the bench or a scenario propagate unchanged.
         """
         try:
             yield

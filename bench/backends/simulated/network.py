@@ -48,7 +48,7 @@ Receive = Callable[[Any], None]
 
 
 class Envelope(msgspec.Struct, frozen=True, gc=False):
-    """A `node.rounds.Delivery` of a single message."""
+    """One Raft message and its sender's identity, in the form in which a node's server receives it."""
 
     origin: Origin
     messages: tuple[AnyMessage]
@@ -233,7 +233,7 @@ class SimulatedLink:
             self.engine.after(2 * MIN_LATENCY_S + late_s, self.notify_sender, PeerUnreachable(self.link.target))
 
     def _resend_pending(self) -> None:
-        """Resend pending messages under the current link state, without counting them or applying loss again."""
+        """Reschedule all undelivered messages with the link's current delay, as after a hold. None is dropped."""
         stream = self.stream
         pending = [*self.held, *(sent.item for sent in stream.unanswered.values()), *stream.waiting]
         self.close()

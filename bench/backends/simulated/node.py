@@ -51,7 +51,7 @@ class ObservedMachine(StateMachine):
 
 
 class SimulatedNode:
-    """A node across its incarnations. It implements `ProcessHost` for its process."""
+    """A simulated node across restarts. It owns the disk, clock and address, and does the I/O of its process."""
 
     def __init__(self, name: str, simulator: Environment) -> None:
         rng = simulator.engine.random(f"node/{name}")

@@ -45,7 +45,7 @@ class Observer:
         """Handle clock drift beyond what leases tolerate."""
 
     def stepped(self, name: str, raft: Raft, effects: Effects, at_s: float, inbox: Sequence[PeerItem] = ()) -> None:
-        """Handle a step before its effects are persisted or sent. `inbox` is its input from peers, in order."""
+        """Handle a Raft step before its effects are persisted or sent. `inbox` is its input from peers, in order."""
 
     def saved(self, name: str, write: DiskWrite, at_s: float) -> None:
         """Handle a completed fsync. Its `entries` replace the log from their first index on.
@@ -66,13 +66,13 @@ class Observer:
         """Handle a new trace record."""
 
     def leased(self, name: str, lease: Leased, at_s: float) -> None:
-        """Handle a traced lease, whose times are on the node's clock."""
+        """Handle a change of a leader's read lease, whose times are on the node's clock."""
 
     def published(self, name: str, status: Status, at_s: float) -> None:
-        """Handle a new status. The trace records that precede it have already been reported."""
+        """Handle a change of the node's status, such as its role. `traced` has already reported earlier events."""
 
     def performed(self, name: str, entry: Entry, result: Result, store: KeyValueStore, at_s: float) -> None:
-        """Handle the result of a command. `store` is read-only and already includes its effect."""
+        """Handle a log entry that the state machine has applied. `store` is read-only and includes its effect."""
 
     def restored(self, name: str, index: int, content: FrozenState, at_s: float) -> None:
         """Handle a restore from a snapshot. `content` is the state after `index`."""

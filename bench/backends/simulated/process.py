@@ -32,7 +32,6 @@ MAX_WAKEUP_S = 0.0003
 RESOLUTION_S = 0.0002
 """Minimum timer delay, so that time advances even if a deadline is always due."""
 MAX_SNAPSHOT_WRITE_S = 0.05
-"""Maximum time to write a snapshot in the background."""
 
 
 class ProcessHost(Protocol):
@@ -115,7 +114,7 @@ class SimulatedProcess:
             self._arm_timer()
 
     def deliver(self, item: Any) -> None:
-        """Process a `node.rounds.Item`, or queue it if the process is blocked."""
+        """Pass a message or request to the server, or queue it during a pause or an fsync."""
         if self._busy or self.paused:
             if len(self._inbox) < MAX_INBOX or type(item) is not Envelope:
                 self._inbox.append(item)

@@ -89,7 +89,7 @@ class ClientCall:
 
     @property
     def freshness(self) -> Freshness:
-        """The freshness that the client requested, regardless of how the node parsed it."""
+        """The read consistency that the client requested. STALE for any request other than `Get`."""
         return self.request.freshness if isinstance(self.request, Get) else Freshness.STALE
 
 

@@ -42,7 +42,7 @@ class FailFastPolicy:
 
 
 class FailFastMonitor:
-    """A monitor that checks a run while it executes. It is inactive until `watch` is called."""
+    """A monitor that looks for violations while a test runs, so that it can fail early. Inactive until `watch`."""
 
     def __init__(self, timeline: Timeline, evidence: Callable[[], Evidence]) -> None:
         self._timeline = timeline

@@ -56,7 +56,7 @@ class Injection:
     number: int
     fault: Fault
     targets: tuple[Target, ...]
-    """The nodes or links on which it has not ended yet."""
+    """The nodes or links on which the fault has not ended yet."""
     handle: Handle
     by_command: bool = False
     """Whether the fault lasts until `heal`, instead of until the end of a ``with`` block."""
@@ -82,7 +82,7 @@ class Injector:
         return self._on_error is not None and self._on_error(error)
 
     def resolve(self, name: str) -> str:
-        """Return the node, application or `CLIENT` that `name` means now. Raises NoSuchNodeError if there is none."""
+        """Turn "leader" or "follower" into a node's name, and return other names as is. Raises NoSuchNodeError."""
         is_outside = name == CLIENT or name in self._backend.processes.applications
         return name if is_outside else self._backend.resolve(name)
 
@@ -136,7 +136,7 @@ class Injector:
         return +amounts
 
     def block(self, fault: AnyFault, wait_s: float = 0.0) -> AbstractContextManager[tuple[Target, ...]]:
-        """Return a context manager that injects the fault, as `during` does.
+        """Return a context manager that injects the fault, and on exit waits up to `wait_s` for its trigger, if any.
 
         `check_blocks` raises if the caller never enters it.
         """
@@ -190,7 +190,7 @@ class Injector:
         return injection.targets
 
     def adopt(self, fault: Kill | Shutdown | Pause, since_s: float) -> None:
-        """Track a fault that the user injected outside the bench, so that `heal` ends it."""
+        """Record a signal that the user sent at `since_s`, as with `kill -STOP`, as a fault that `heal` can end."""
         number = next(self._numbers)
         nodes = tuple(fault.named())
         faults = self._backend.processes.faults
@@ -209,7 +209,7 @@ class Injector:
                 self._end(injection, targets)
 
     def nodes_to_heal(self) -> list[str]:
-        """Return all nodes but the removed members. Those count too if the system guarantees that they keep running."""
+        """Return all nodes except removed members, or all nodes if the system guarantees that removed ones run on."""
         backend = self._backend
         if backend.guarantees.get("removed_nodes") == "keep-running":
             return list(backend.nodes)
@@ -217,9 +217,9 @@ class Injector:
         return [node for node in backend.nodes if membership.get(node) is not MemberState.REMOVED]
 
     def spawn(self, name: str, launch: Launch) -> None:
-        """Start a user's program as the endpoint `name`.
+        """Start a user's program as the application `name`, replacing any earlier one of that name.
 
-        A new endpoint inherits the active link cuts of `CLIENT`. A reused name keeps its link faults and clock offset.
+        A new name inherits the active link cuts of `CLIENT`. A reused name keeps its link faults and clock offset.
         """
         processes = self._backend.processes
         is_new = name not in processes.applications
@@ -383,14 +383,13 @@ class Injector:
             raise UserError(f"cannot damage a file of {node}: {problem}; damage fewer nodes, or use more")
 
     def _require_links(self, targets: Collection[Target]) -> None:
-        """Raise ValueError if a link among `targets` does not exist."""
         for link in targets:
             if isinstance(link, Link) and link not in self._backend.links.faults.states:
                 endpoints = ", ".join((*self._backend.nodes, *self._backend.processes.applications, CLIENT))
                 raise ValueError(f"there is no link {link}; a link leads from one of {endpoints} to another")
 
     def _check_endpoints(self, fault: Fault, targets: Collection[Target]) -> None:
-        """Raise UserError if a node fault targets an endpoint that does not support it."""
+        """Raise UserError if a process or disk fault targets the bench's client, or an application that lacks it."""
         for target in targets:
             if target == CLIENT:
                 problem = "it has links, but no process of its own; start the program with cluster.spawn"

@@ -143,13 +143,13 @@ class DeadlineClock:
 
     @property
     def stalled_s(self) -> float:
-        """The seconds by which `awake_s` is behind `Backend.now_s`."""
+        """The total seconds for which the machine has stalled, as during a suspend."""
         _, stalled_s = self._read()
         return stalled_s
 
 
 class Stacks:
-    """Stack dumps of the nodes. Simulated nodes have none."""
+    """The source of the nodes' thread stack dumps. This base class returns none, as suits simulated nodes."""
 
     def dump(self, dump_reason: DumpReason, nodes: Sequence[str] = ()) -> list[StacksDumped]:
         """Dump and return the stacks of the running `nodes` (default: all). A HEALTH dump is taken once per run."""
@@ -157,7 +157,7 @@ class Stacks:
 
 
 class DeferredStart:
-    """A bootstrap in which the test starts the nodes, instead of `Backend.start_all`."""
+    """A cluster bootstrap in which the test starts the nodes itself, so that it can inject faults meanwhile."""
 
     def __init__(self, backend: "Backend") -> None:
         self._backend = backend
@@ -192,11 +192,11 @@ class Backend(abc.ABC):
     """
 
     operations: Sequence[str] = ()
-    """The names that `Perform` accepts."""
+    """The names of the admin operations that the system config defines, for the `Perform` request."""
     chosen_workload: Workload | None = None
     """The workload that the user has picked or written, if any."""
     roles: Mapping[str, str] = {}
-    """The role of each node, if nodes differ."""
+    """The role of each node in the system config, such as "proxy". Empty if all nodes run the same program."""
     max_value_bytes: int | None = None
     forgets_after_s: float | None = None
     """The time after which a node drops an unresponsive peer, if the system config states it."""
@@ -207,7 +207,7 @@ class Backend(abc.ABC):
     stacks = Stacks()
 
     def __init__(self, state: ClusterState, mechanisms: Mechanisms, clock: DeadlineClock | None = None) -> None:
-        """Assemble the backend from its parts. `clock` is needed only if the machine can stall."""
+        """Assemble the backend from its parts. Without `clock`, deadlines do not allow for stalls of the machine."""
         self.state = state
         self.plan = state.plan
         self.nodes = state.plan.nodes
@@ -229,7 +229,7 @@ class Backend(abc.ABC):
         """The timeout of each live client that does not use the one in the settings."""
 
     def received_snapshots(self, node: str) -> int:
-        """Return how often the node has reported a snapshot from a peer, in its log or in its trace."""
+        """Return the number of snapshots that the node has received from peers, according to its log or trace."""
         return 0
 
     def evidence(self) -> Evidence:
@@ -289,7 +289,7 @@ class Backend(abc.ABC):
         self.wait_until(lambda: all(map(self._is_configured, self.nodes)), what, UP_DEADLINE_S)
 
     def _form_cluster(self) -> None:  # noqa: B027
-        """Wait until a system that needs initialisation is ready for faults. Raises WaitTimeoutError."""
+        """Run the system's own cluster setup, if it has any, and wait for it to finish. Raises WaitTimeoutError."""
 
     def _is_configured(self, node: str) -> bool:
         status = self.status(node) if self.processes.responds(node) else None
@@ -298,7 +298,7 @@ class Backend(abc.ABC):
         return bool(status.members) or status.role == UNKNOWN_ROLE or node not in self.plan.members
 
     def await_started(self) -> float:
-        """Wait for a case's nodes to start, and return the seconds by which to postpone its schedule.
+        """Wait until the starting nodes are ready, and return the seconds waited, which postpone a fault schedule.
 
         In simulation, startup time is part of the schedule, so this returns 0. Raises WaitTimeoutError.
         """
@@ -317,7 +317,7 @@ class Backend(abc.ABC):
         """
 
     def read_status(self, node: str, key: str = "") -> NodeStatus | None:
-        """Return `status` without adding it to the evidence."""
+        """Return the node's status, or None if it does not respond. Unlike `status`, this records nothing."""
         return self.status(node, key)
 
     def statuses(self, key: str = "") -> dict[str, NodeStatus | None]:
@@ -332,7 +332,7 @@ class Backend(abc.ABC):
         return self.state.record_views(self.statuses().values(), since_s)
 
     def resolve(self, name: str, key: str = "") -> str:
-        """Return the node that a name or role means now, or raise NoSuchNodeError. `key` selects the shard."""
+        """Return the node that "n1" or "leader" means now, or raise NoSuchNodeError. `key` selects the shard."""
         if name in self.nodes:
             return name
         if of_role := [node for node, role in self.roles.items() if role == name]:
@@ -352,7 +352,7 @@ class Backend(abc.ABC):
         raise NoSuchNodeError(no_node_has_role(name, self.nodes, self.blockers()))
 
     def blockers(self) -> ElectionBlockers:
-        """Return the faults that may prevent an election."""
+        """Return the paused nodes, stopped nodes and cut peer links, any of which may prevent an election."""
         cut = [link for link, state in self.links.faults.states.items() if state.cut]
         return ElectionBlockers(
             paused=tuple(node for node in self.nodes if self.processes.faults.states[node].paused),

@@ -14,7 +14,7 @@ SAMPLE = tuple(f"probe-{number}" for number in range(64))
 
 
 def find_shards(backend: Backend) -> None:
-    """In a sharded system, record one key per shard leader. Call it before a fault can give one node two shards."""
+    """Record one sample key per shard, telling shards apart by their leaders. Call this before faults move leaders."""
     if backend.supports("one_leader") or not backend.supports("leader"):
         return
     first_node, *_ = backend.state.with_clients(backend.nodes)

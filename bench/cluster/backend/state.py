@@ -107,7 +107,7 @@ class ClusterState:
         return Evidence(history, traces, timeline, plan.settings, self.guarantees, self.expected, plan.spares)
 
     def membership(self) -> Membership:
-        """Return the membership according to the evidence so far."""
+        """Return which nodes are cluster members, as derived from the joins, leaves and statuses recorded so far."""
         return Membership(tuple(self.timeline), list(self.history.admin.values()), self.plan.spares)
 
     def with_clients(self, nodes: Iterable[str]) -> list[str]:

@@ -55,7 +55,7 @@ def with_cache(
     cpu_budget: float = CPU_BUDGET,
     clock: Callable[[], float] = time.thread_time,
 ) -> Callable[[], T]:
-    """Cache `compute` for all open pages: until `version` changes, or for `ttl_s`, or longer if it is expensive.
+    """Wrap `compute` in a cache that lasts until `version()` changes, or for `ttl_s`, or longer if it is expensive.
 
     `clock` measures that cost. The default misses the work of other processes. The effects of a new version can come
     late, so an expensive value is never cached for longer than the time since that change.

@@ -25,7 +25,7 @@ MAX_BYTES = 64 << 20
 
 
 class RunningChecks:
-    """The checks of the run in `folder`. `system` is the text of its `SystemSpec`. Not thread-safe."""
+    """A checker that the dashboard calls repeatedly on the unfinished run in `folder`. Not thread-safe."""
 
     def __init__(self, folder: Path, system: str) -> None:
         self._folder = folder
@@ -33,7 +33,7 @@ class RunningChecks:
         self._violation: CheckResult | None = None
 
     def violation(self) -> CheckResult | None:
-        """Return the worst violation so far, an ERROR or None. If checks cannot run, the last finding or UNKNOWN."""
+        """Return the worst violation or ERROR so far, or None. If checks cannot run: the last one, or UNKNOWN."""
         size = store.read(self._folder).evidence_bytes
         if size > MAX_BYTES:
             return self._violation or self._not_checked("the run has become too long")
