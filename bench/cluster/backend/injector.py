@@ -156,7 +156,7 @@ class Injector:
             phrase = self._unentered[0].phrase
             self._unentered.clear()
             raise UserError(
-                f"a fault never began ({phrase}): its call only returns a block; use it in a `with` statement"
+                f"a fault never began ({phrase}): the call returns a context manager; use it in a `with` statement"
             )
 
     @contextlib.contextmanager
@@ -340,7 +340,7 @@ class Injector:
             begun.append(self._begin(untriggered, lambda name: nodes.get(name, node)))
 
         def hits(_: Sequence[str]) -> Hits:
-            hint = f"; the nodes' calls were: {', '.join(seen_calls)}" if seen_calls else ""
+            hint = f"; the nodes' file syscalls were: {', '.join(seen_calls)}" if seen_calls else ""
             missed = f"{fault.phrase} {trigger}, but that event never came{hint}"
             return Hits(len(begun), "trigger", "" if begun else missed, by_chance=True)
 
@@ -395,7 +395,7 @@ class Injector:
                 problem = "it has links, but no process of its own; start the program with cluster.spawn"
             elif target in self._backend.processes.applications and not KINDS[fault.kind].on_applications:
                 possible = [name for name, kind in KINDS.items() if kind.on_applications]
-                problem = f"the process of an application has only the faults {listed(possible)}"
+                problem = f"an application supports only the faults {listed(possible)}"
             else:
                 continue
             raise UserError(f"cannot inject {type(fault).__name__} on {target}: {problem}")

@@ -261,7 +261,7 @@ def test_mistakes_are_refused(cluster: Cluster) -> None:
         "is not an address; write it as": lambda: cluster.spawn("bob", ["true", "{client:leader}"]),
         "put its interpreter first": lambda: cluster.spawn("bob", [__file__]),
         "a variable name contains '='": lambda: cluster.spawn("bob", ["true"], env={"A=B": "C"}),
-        "has only the faults kill": lambda: cluster.begin(SlowDisk("alice", 10)),
+        "supports only the faults kill": lambda: cluster.begin(SlowDisk("alice", 10)),
         "no process of its own": lambda: cluster.kill(CLIENT),
         "alice is not a node": lambda: cluster.status("alice"),
     }
