@@ -42,9 +42,8 @@ class ExternalCommands:
             command = Administer(node, request)
         else:
             command = Send(node, Invoke(request.function, request.arguments, request.access))
-        self._cluster.timeline.record(
-            replace(_current_roles(self._cluster), commands=(command,), request_number=number)
-        )
+        roles = _current_roles(self._cluster)
+        self._cluster.timeline.record(replace(roles, commands=(command,), request_number=number))
         return True
 
     def _is_repeatable(self, request: Request) -> bool:

@@ -76,9 +76,8 @@ class JoinManager:
         backend.processes.start(node)
         timeout_s = backend.plan.settings.client_timeout_s * backend.plan.settings.wait_factor
         try:
-            wait_until(
-                lambda: self._is_active_member(backend, node), f"{node} reports a leader and is a member", timeout_s
-            )
+            what = f"{node} reports a leader and is a member"
+            wait_until(lambda: self._is_active_member(backend, node), what, timeout_s)
         except WaitTimeoutError as error:
             return Response(Outcome.UNKNOWN, f"{node} was added, but {error}")
         self._unconfirmed.discard(node)

@@ -33,9 +33,7 @@ CLIENT_BYPASS_ADVICE = (
     "start it with cluster.spawn, give its library cluster.network.address_map(), "
     "or make each node advertise its proxy, whose address is {public} in the system's config"
 )
-APPLICATION_PORT_ADVICE = (
-    "faults do not reach an application's own ports; define the program as a role in the system config"
-)
+ROLE_ADVICE = "faults do not reach an application's own ports; define the program as a role in the system config"
 UNSEEN_REFUSALS = "only Linux counts refused connections; cut while a connection is open, or choose another mode"
 ACTIVITY_INTERVAL_S = 0.25
 IDLE_ACTIVITY_INTERVAL_S = 1.0
@@ -314,9 +312,8 @@ class LiveLinks(Links):
                 with contextlib.suppress(ValueError):  # Another scan has just recorded it.
                     self._to_applications.remove(bypass)
                     destination, _, _ = bypass.detail.partition(";")
-                    self._timeline.record(
-                        Bypassed(self._timeline.clock(), bypass.link, f"{destination}; {APPLICATION_PORT_ADVICE}")
-                    )
+                    detail = f"{destination}; {ROLE_ADVICE}"
+                    self._timeline.record(Bypassed(self._timeline.clock(), bypass.link, detail))
 
     @property
     def scans_rarely(self) -> bool:

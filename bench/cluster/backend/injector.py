@@ -120,9 +120,8 @@ class Injector:
 
     def waiting(self) -> list[Fault]:
         """Return the faults whose trigger has not fired yet."""
-        return [
-            injection.fault for injection in self._injections if injection.fault.on and not _has_triggered(injection)
-        ]
+        armed = (injection for injection in self._injections if injection.fault.on)
+        return [injection.fault for injection in armed if not _has_triggered(injection)]
 
     def hits(self, targets: Collection[Target], kind: type[Fault] = Fault) -> Counter[str]:
         """Return how much traffic or how many syscalls the active `kind` faults have affected on `targets`, by unit."""
