@@ -5,7 +5,6 @@ from dataclasses import fields, replace
 from pathlib import Path
 from typing import Any
 
-from bench.cluster.recovery.phase import RecoveryMode
 from bench.core.case import Case, NodeSettings, PlannedRound, Rounds, Settings
 from bench.runs.manifest import RunKind
 from bench.runs.runner import OnFailure, Run, open_run, run_case
@@ -29,7 +28,7 @@ def run_test(
     system: str = "konsul",
     limit_s: float | None = None,
     on_failure: OnFailure | None = None,
-    recovery: RecoveryMode = RecoveryMode.FULL,
+    diagnose: bool = True,
     **options: Any,
 ) -> Run:
     """Call `test` with a new cluster. `options` are those of `Requirements` and `spec_of`, and override its marker."""
@@ -41,7 +40,7 @@ def run_test(
     }
     required = {field.name: options.pop(field.name) for field in fields(Requirements) if field.name in options}
     spec = spec_of(Requirements(**required), RunKind.TEST, system=SystemSpec.parse(system), **options)
-    with open_run(replace(spec, limit_s=limit_s or spec.limit_s, recovery=recovery), runs, on_failure) as session:
+    with open_run(replace(spec, limit_s=limit_s or spec.limit_s, diagnose=diagnose), runs, on_failure) as session:
         session.execute(test)
     return session.run
 

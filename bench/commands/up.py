@@ -216,7 +216,7 @@ def _run(spec: RunSpec, runs: Path, options: UpOptions) -> None:
     for number in SIGNALS:
         if signal.getsignal(number) is not signal.SIG_IGN:  # As under nohup.
             signal.signal(number, stop_requests.on_signal)
-    spec = replace(spec, skipped=(NO_RECOVERY,), recovery=None, max_checked_bytes=MAX_AUTO_CHECK_BYTES)
+    spec = replace(spec, skipped=(NO_RECOVERY,), has_recovery_phase=False, max_checked_bytes=MAX_AUTO_CHECK_BYTES)
     starting = out.status(f"starting {len(spec.manifest.plan.nodes)} nodes and Toxiproxy")
     with starting, open_run(spec, runs) as session:
         starting.stop()

@@ -170,7 +170,7 @@ def _run_once(
             round_file=round_file,
             on_failure=keep_cluster,
             precondition=precondition,
-            recovery=config.stash[OPTIONS].recovery,
+            diagnose=config.stash[OPTIONS].diagnose,
             announce=announce,
             until=until,
         )

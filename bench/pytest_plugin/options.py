@@ -7,7 +7,6 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from bench.cluster.recovery.phase import RecoveryMode
 from bench.core.case import PROFILES
 from bench.runs.folders import runs_path
 from bench.scenarios.known_bugs import BUGS
@@ -30,7 +29,7 @@ class Options(NamedTuple):
     runs: Path
     stores_valid_runs: bool
     keep: bool
-    recovery: RecoveryMode
+    diagnose: bool
 
 
 OPTIONS = pytest.StashKey[Options]()
@@ -69,7 +68,7 @@ def read(config: pytest.Config) -> Options:
             runs=folder_of("runs") / runs if runs else config.invocation_params.dir / runs_path(),
             stores_valid_runs=bool(runs),
             keep=keep,
-            recovery=RecoveryMode.FULL if value_of("diagnose") else RecoveryMode.QUICK,
+            diagnose=bool(value_of("diagnose")),
         )
     except ValueError as error:
         raise pytest.UsageError(f"raft-bench: {error}") from None

@@ -152,7 +152,7 @@ class ClusterRun:
         on_failure = (lambda *_: None) if self._is_for_pdb else self._keep_cluster
         with mute_drivers(), self._exits:
             announce = self._exits.enter_context(announcing(self._owner, self._spec.manifest.backend))
-            spec = replace(self._spec, recovery=self._options.recovery, announce=announce)
+            spec = replace(self._spec, diagnose=self._options.diagnose, announce=announce)
             self._session = self._exits.enter_context(open_run(spec, self._options.runs, on_failure))
             try:
                 self.cluster = self._session.started_cluster()

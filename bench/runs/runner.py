@@ -21,7 +21,7 @@ from bench.checkers.preconditions import why_missed
 from bench.cluster.backend import fail_fast
 from bench.cluster.cluster import Cluster
 from bench.cluster.recovery.checklist import finished_recovery
-from bench.cluster.recovery.phase import RecoveryMode, RecoveryPhase
+from bench.cluster.recovery.phase import RecoveryPhase
 from bench.cluster.recovery.service_probes import ServiceProbes
 from bench.core.case import Case, Rounds
 from bench.core.coverage import Coverage
@@ -120,7 +120,7 @@ def run_case(
     """
     spec, test = prepare_case(case, backend=backend, search=search, **options)
     spec = replace(spec, announce=announce)
-    if until and spec.recovery is RecoveryMode.QUICK:
+    if until and not spec.diagnose:
         spec = replace(spec, is_wanted=lambda found: until(Run(spec.manifest.name, runs, tuple(found), 0.0, None)))
     if search:
         spec = replace(spec, announce=partial(_report_to, search, case.seed, announce), ignored=search.ignored)
@@ -217,7 +217,7 @@ class Session:
         self._probes: ServiceProbes | None = None
         self._cluster = self._new_cluster()
         self._backend = self._cluster.backend
-        self._backend.diagnoses = spec.recovery is RecoveryMode.FULL and not keeps_faults
+        self._backend.diagnoses = spec.diagnose and not keeps_faults
 
     def _new_cluster(self) -> Cluster:
         spec = self._spec
@@ -282,7 +282,7 @@ class Session:
             self._running.enter_context(self._cluster if self._spec.start == "ready" else self._backend.opened())
             if self._spec.start == "deferred":
                 self._backend.deferred_start.begin()
-            if self._spec.recovery and self._spec.probes_service and self._backend.supports("workload"):
+            if self._spec.has_recovery_phase and self._spec.probes_service and self._backend.supports("workload"):
                 workload = self._spec.workload or default_workload(self._backend)
                 self._probes = ServiceProbes(self._backend, workload, self._cluster.background_clients)
                 self._running.enter_context(self._backend.repeating(self._probes.poll_s, self._probes.poll))
@@ -395,7 +395,7 @@ class Session:
 
     def recover(self) -> bool:
         """Heal the faults and run the recovery phase after a test, if possible. Return whether the phase finished."""
-        if not (self._is_recovery_due and self._spec.recovery and self._can_run_recovery()):
+        if not (self._is_recovery_due and self._spec.has_recovery_phase and self._can_run_recovery()):
             return False
         backend = self._backend
         outcome = self._outcomes[-1]
@@ -506,7 +506,7 @@ class Session:
         if not self._outcomes:
             return [checking.DID_NOT_END]
         outcome = min(self._outcomes, key=lambda outcome: outcome.verdict.rank)
-        if outcome.verdict is Verdict.VALID and self._spec.recovery and not finished_recovery(evidence):
+        if outcome.verdict is Verdict.VALID and self._spec.has_recovery_phase and not finished_recovery(evidence):
             return [SKIPPED_RECOVERY if _hit_ignored_failure(evidence.timeline) else UNFINISHED_RECOVERY]
         return [outcome]
 

@@ -14,7 +14,6 @@ from bench.backends.live.capabilities import why_unsupported_here
 from bench.checkers.fault_coverage import some_fault_hit
 from bench.cluster.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
-from bench.cluster.recovery.phase import RecoveryMode
 from bench.cluster.round_engine.modifiers import MODIFIERS
 from bench.cluster.round_engine.runner import RoundRunner
 from bench.core.body import ClusterSize, NodeNames
@@ -101,8 +100,9 @@ class RunSpec:
     """The time limit of the test, in real seconds."""
     start: Literal["ready", "deferred", "manual"] = "ready"
     """Who starts the nodes: the bench ("ready"), or the test ("deferred"). With "manual", it also sets them up."""
-    recovery: RecoveryMode | None = RecoveryMode.QUICK
-    """None skips the recovery phase."""
+    has_recovery_phase: bool = True
+    diagnose: bool = False
+    """Whether a recovery phase that stalls waits longer and restarts all nodes, to find out what ends the outage."""
     probes_service: bool = True
     """False if the test's own load tries every node. A run without a recovery phase gets no probes either."""
     max_checked_bytes: float = math.inf
@@ -209,7 +209,7 @@ def prepare_case(
     visibility: Visibility = Visibility.TRACES,
     round_file: Path | None = None,
     search: SearchHooks | None = None,
-    recovery: RecoveryMode = RecoveryMode.QUICK,
+    diagnose: bool = False,
     precondition: Precondition | None = None,
 ) -> tuple[RunSpec, Test]:
     """Return the specification of the case's run, and the function that runs the case.
@@ -243,7 +243,7 @@ def prepare_case(
     )
     spec = _new_spec(manifest, definition, [some_fault_hit], workload)
     limit_s = LIMIT_S * case.settings.wait_factor
-    spec = replace(spec, case=case, skipped=tuple(skipped), limit_s=limit_s, recovery=recovery)
+    spec = replace(spec, case=case, skipped=tuple(skipped), limit_s=limit_s, diagnose=diagnose)
     spec = replace(spec, precondition=case.violation.precondition if case.violation else precondition)
     match case.body:
         case Rounds() as body:
@@ -285,7 +285,7 @@ def _for_schedule(spec: RunSpec, schedule: Schedule, workload: Workload) -> RunS
         needs=(*needs_of(workload, retries=schedule.retries), *schedule.needs),
         limit_s=spec.limit_s + SCHEDULE_SLACK * schedule.length_s,
         start="manual",
-        recovery=spec.recovery if spec.manifest.backend == "live" else RecoveryMode.FULL,  # Virtual time costs little.
+        diagnose=spec.diagnose or spec.manifest.backend != "live",  # Virtual time costs little.
         probes_service=False,
     )
 

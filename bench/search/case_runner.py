@@ -9,7 +9,6 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
-from bench.cluster.recovery.phase import RecoveryMode
 from bench.core.case import Case, Rounds
 from bench.core.evidence import Evidence
 from bench.core.verdict import CheckResult, Verdict, Visibility
@@ -48,7 +47,7 @@ class CaseRunner:
     """The Python file that defines the user's own rounds, if any."""
     search: SearchContext | None = None
     """The search that the cases belong to. Without it, a case runs all its rounds."""
-    recovery: RecoveryMode = RecoveryMode.QUICK
+    diagnose: bool = False
     wanted: StoredViolation | None = None
     """The violation at which a run stops, if its case stores none."""
     explain: Callable[[str], None] | None = None
@@ -64,7 +63,7 @@ class CaseRunner:
             name=self.name,
             visibility=self.visibility,
             round_file=self.round_file,
-            recovery=self.recovery,
+            diagnose=self.diagnose,
             search=self.search,
             on_failure=on_failure,
             announce=partial(self._announce, case.seed) if self.search or self.explain else None,

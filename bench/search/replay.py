@@ -11,7 +11,6 @@ from typing import NamedTuple
 
 from rich.console import Console
 
-from bench.cluster.recovery.phase import RecoveryMode
 from bench.core.case import Case
 from bench.core.verdict import Verdict, Visibility, worst
 from bench.report.console import console, print_lines, write_report
@@ -78,7 +77,6 @@ class Replay:
         self._case_options = case_options
         self._options = options
         self._attempts = options.attempts or (REPRODUCTION_ATTEMPTS if options.keep else 1)
-        self._recovery = RecoveryMode.FULL if options.diagnose else RecoveryMode.QUICK
         self.reproduction: Reproduction | None = None
         """The attempts of a VERIFY replay, once it has begun."""
         self.is_known_to_fail = self._bug is not None
@@ -129,7 +127,7 @@ class Replay:
             yield self._simulate()
             return
         runner = prepare_runner(self._case_options, self._name, self._options.round_file)
-        runner = replace(runner, keep_all=self._options.keep_all, recovery=self._recovery)
+        runner = replace(runner, keep_all=self._options.keep_all, diagnose=self._options.diagnose)
         if self._attempts == 1:  # Several attempts run in other processes, and each gets only a line.
             runner = replace(runner, explain=partial(print_lines, self._out))
         if self.kind is ReplayKind.VERIFY:
@@ -161,7 +159,7 @@ class Replay:
                 self._case,
                 runs=runs_folder(),
                 backend="simulated",
-                recovery=self._recovery,
+                diagnose=self._options.diagnose,
                 name=self._name,
                 visibility=self._case_options.visibility or Visibility.TRACES,
                 round_file=Path(round_file).absolute() if round_file else None,

@@ -13,7 +13,6 @@ from typing import Any, NamedTuple
 import pytest
 
 from bench.api import CheckResult, Cluster, Rate, Settings, Verdict, WaitTimeoutError
-from bench.cluster.recovery.phase import RecoveryMode
 from bench.core.timeline import Signalled
 from bench.core.user_code.timeouts import time_limit
 from bench.core.verdict import combined
@@ -97,8 +96,8 @@ class Noise(NamedTuple):
     machine_stalls: bool = False
     is_shared: bool = False
     """Whether the fixture is `shared_cluster`."""
-    recovery: RecoveryMode = RecoveryMode.QUICK
-    """The full recovery phase is that of --cluster-diagnose.
+    diagnose: bool = False
+    """As --cluster-diagnose.
 
     Its further steps against a stall take five times as long.
     """
@@ -165,7 +164,7 @@ def _model_in_plugin(experiment: Experiment, config: pytest.Config, folder: Path
     """Make the plugin start the model in place of processes, and yield its runs in place of their reports."""
 
     def open_run(spec: RunSpec, *arguments: Any) -> contextlib.AbstractContextManager[runner.Session]:
-        return runner.open_run(replace(spec, recovery=experiment.noise.recovery, announce=None), *arguments)
+        return runner.open_run(replace(spec, diagnose=experiment.noise.diagnose, announce=None), *arguments)
 
     finished: list[runner.Run] = []
     model = in_place_of_processes(partial(ModelBackend, experiment.design))

@@ -3,7 +3,6 @@
 from hypothesis import HealthCheck, Phase, settings
 from hypothesis import strategies as st
 
-from bench.cluster.recovery.phase import RecoveryMode
 from tests.model.experiment import FIELDS, Experiment, FaultKind, Noise, OtherClient, Step
 from tests.model.system import Bug, Design, Shape
 
@@ -29,7 +28,7 @@ noises = st.builds(
     has_slow_follower=st.booleans(),
     machine_stalls=st.booleans(),
     is_shared=st.booleans(),
-    recovery=st.sampled_from([*[RecoveryMode.QUICK] * 15, RecoveryMode.FULL]),
+    diagnose=st.sampled_from([*[False] * 15, True]),
 )
 
 

@@ -9,7 +9,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from bench.cluster.recovery.phase import RecoveryMode
 from bench.core.case import Case, Settings
 from bench.core.operations import Access, Invoke
 from bench.core.steps import AwaitDeadline, Heal, Inject, Send, StartClients, Step, Steps, Wait
@@ -56,7 +55,7 @@ def run_once(case: Case, bug: Bug | None, timing: Timing) -> Run:
     runs = Path(case.system).parent
     with in_place_of_processes(partial(ModelBackend, DESIGN._replace(bug=bug))), pytest.MonkeyPatch.context() as patch:
         patch.setattr("tests.model.backend.LATENCY_S", timing.latency_s)
-        return run_case(replace(case, settings=settings), runs=runs, backend="live", recovery=RecoveryMode.QUICK)
+        return run_case(replace(case, settings=settings), runs=runs, backend="live")
 
 
 def kept(bug: Bug, steps: tuple[Step, ...], folder: Path) -> Case:

@@ -7,7 +7,6 @@ result.
 """
 
 from collections.abc import Sequence
-from enum import Enum, auto
 
 from bench.checkers.liveness import recovery_deadline_s
 from bench.checkers.majorities import majorities
@@ -40,15 +39,6 @@ SECOND_WAIT_FACTOR = 3
 """The second wait, as a multiple of the first. It distinguishes a slow recovery from a permanent outage."""
 WRITE_RATE = Rate(0.05)
 """A refused write is repeated soon, so that the history shows when the service returned."""
-
-
-class RecoveryMode(Enum):
-    """The reaction of a recovery phase to a cluster that stalls."""
-
-    FULL = auto()
-    """Wait longer and then restart all nodes, to find out what ends the outage."""
-    QUICK = auto()
-    """Give up, unless the system config lists an expected outage."""
 
 
 class RecoveryPhase:

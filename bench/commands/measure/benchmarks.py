@@ -123,7 +123,7 @@ def sample_interleaved(
 def _new_cluster(system: SystemSpec, profile: str) -> Iterator[LiveCluster]:
     """Start a cluster whose run is neither checked nor kept."""
     spec = spec_of(Requirements(name="measure", nodes=3), RunKind.MEASURE, system=system, profile=profile)
-    spec = replace(spec, recovery=None, max_checked_bytes=0)
+    spec = replace(spec, has_recovery_phase=False, max_checked_bytes=0)
     require_local_disk(Path(tempfile.gettempdir()), "TMPDIR", example="/var/tmp")
     with tempfile.TemporaryDirectory(prefix="bench-") as folder, open_run(spec, Path(folder)) as session:
         yield session.live_cluster()

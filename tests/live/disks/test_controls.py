@@ -14,7 +14,6 @@ import pytest
 from bench.backends.live.backend import LiveCluster
 from bench.backends.live.waiting import wait_until
 from bench.cluster.cluster import Cluster
-from bench.cluster.recovery.phase import RecoveryMode
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs.runner import Run
@@ -175,8 +174,8 @@ def run_control(control: Control, folder: Path, *, has_bug: bool) -> Run:
     if has_bug:
         arguments += f" --bug {control.bug}"
     # A full recovery phase would keep restarting a store that cannot start.
-    recovery = RecoveryMode.QUICK if has_bug else RecoveryMode.FULL
-    return run_store(folder, control.run, arguments, control.keys, control.nodes, disk=control.disk, recovery=recovery)
+    diagnose = not has_bug
+    return run_store(folder, control.run, arguments, control.keys, control.nodes, disk=control.disk, diagnose=diagnose)
 
 
 @pytest.mark.parametrize("name", NAMES)

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from bench.backends.live.backend import LiveCluster
 from bench.backends.live.log import LAST_LINES
 from bench.backends.live.startup import await_formed
-from bench.cluster.recovery.phase import RecoveryMode, RecoveryPhase
+from bench.cluster.recovery.phase import RecoveryPhase
 from bench.commands.doctor.checkup.keys import KeyProbe
 from bench.commands.doctor.checkup.results import StepError, StepResult
 from bench.core.case import Case
@@ -79,7 +79,7 @@ def check_up(
     """
     spec = spec_of(REQUIRED, RunKind.CHECKUP, system=system, timeout_scale=timeout_scale)
     # The steps start the nodes one stage at a time, and run the recovery phase themselves.
-    spec = replace(spec, start="manual", recovery=None)
+    spec = replace(spec, start="manual", has_recovery_phase=False)
     failure = None
     with open_run(spec, runs) as session:
         cluster = session.live_cluster()
@@ -108,7 +108,7 @@ def _reproduce(case: Case, found: CheckResult, runs: Path) -> Replay:
     Stores the case in the last attempt's folder, with the violation and its reproduction rate.
     """
     wanted = stored_violation(found, Coverage())
-    run_once = partial(run_case, case, runs=runs, backend="live", name=REQUIRED.name, recovery=RecoveryMode.QUICK)
+    run_once = partial(run_case, case, runs=runs, backend="live", name=REQUIRED.name)
     attempts = list(retry(run_once, REPLAY_ATTEMPTS, until=lambda run: find_in(run, wanted)))
     last = attempts[-1]
     reproduced = find_in(last, wanted)
