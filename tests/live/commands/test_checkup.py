@@ -348,7 +348,7 @@ def test_a_config_without_requests_does_not_pass(project: Project) -> None:
 
 @pytest.mark.long
 @needs_etcd
-@pytest.mark.timeout(300)  # Two recovery phases wait for the lost messages.
+@pytest.mark.timeout(600)  # The first `doctor` measures failovers, and the second waits twice for the lost messages.
 def test_a_queue_passes_unless_its_client_loses_messages(project: Project) -> None:
     shutil.copytree(SHIPPED["etcd"], project.folder / "db")
     project.run("bench doctor --system db --workload queue")
