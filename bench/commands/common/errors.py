@@ -24,8 +24,8 @@ def reporting_errors() -> Iterator[None]:
             yield
     except click.UsageError as error:
         hint = f"; see {error.ctx.command_path} --help" if error.ctx else ""
-        message = error.format_message().replace("\n\t", " ")  # click lists the choices one per line.
-        print_error(f"{message.rstrip('.')}{hint}")
+        problem = error.format_message().replace("\n\t", " ")  # click lists the choices one per line.
+        print_error(f"{problem.rstrip('.')}{hint}")
         sys.exit(2)
     except KeyboardInterrupt as error:
         number = error.args[0] if error.args else signal.SIGINT
