@@ -80,7 +80,7 @@ def _unread(evidence: Evidence, nodes: Collection[str], since_s: float) -> list[
 
     def is_read(history: KeyHistory) -> bool:
         quiet_s = max([since_s, *(effect.write.completed_s for effect in history.acknowledged)])
-        reads = [op for op, _, _ in history.reads if op.invoked_s >= quiet_s and op.node in members]
+        reads = [op for op in history.reads if op.invoked_s >= quiet_s and op.node in members]
         readers = {read.node for read in reads}
         last: dict[str, Operation] = {}
         for count, read in enumerate(reads, 1):
@@ -155,7 +155,7 @@ def _overwrite(history: KeyHistory, value: str | None, order: _WriteOrder) -> _O
         """
         sightings = [old]
         if isinstance(new.request, Delete) and len(old_writes) == 1:
-            sightings += [op for op, read, _ in history.reads if read == value and op.completed_s > old.completed_s]
+            sightings += [op for op in history.reads if op.value == value and op.completed_s > old.completed_s]
         earlier = (op for op in sightings if op.completed_s < new.invoked_s)
         return is_ordered(new) and any(order.across_nodes or op.node == new.node for op in earlier)
 
@@ -194,7 +194,7 @@ def _final_states(evidence: Evidence) -> Iterator[_FinalState]:
         if not history.effects:
             continue
         quiet_s = max(faults_ended_s, _last_write_s(history))
-        last = {op.node: op for op, _, _ in history.reads if op.invoked_s >= quiet_s and op.node not in removed}
+        last = {op.node: op for op in history.reads if op.invoked_s >= quiet_s and op.node not in removed}
         reads = [last[node] for node in sorted(last)]
         due_s = after_awake(stalls, max(quiet_s, backoff_s), wait_s)
         is_overdue = bool(reads) and all(read.invoked_s >= due_s for read in reads)

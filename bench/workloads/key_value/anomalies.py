@@ -21,7 +21,7 @@ from bench.core.operations import Operation
 from bench.core.text.phrases import short
 from bench.core.timeline import Status, Stopped
 from bench.core.verdict import Anomaly, CheckResult
-from bench.workloads.key_value.histories import Effect, KeyHistory, KeyRead
+from bench.workloads.key_value.histories import Effect, KeyHistory, Replicas
 from bench.workloads.key_value.requests import MISMATCH, Cas
 from faults.phrases import listed
 
@@ -37,7 +37,7 @@ def name_wrong_read(
     check: str,
     evidence: Evidence,
     history: KeyHistory,
-    read: KeyRead,
+    read: Operation,
     missed: Effect | None = None,
     recovery_s: float = math.inf,
 ) -> CheckResult | None:
@@ -50,37 +50,37 @@ def name_wrong_read(
         if result := wrong.as_failed_write():
             return result
         # Another client may have written the value. The read has then still missed the acknowledged write.
-        has_other_writer = unrecorded_writes(evidence).first_s < read.operation.completed_s
+        has_other_writer = unrecorded_writes(evidence).first_s < read.completed_s
         if missed is None or not has_other_writer:
             return wrong.as_corrupt_read()
     overwrite = missed or wrong.overwrite()
     if overwrite is None:
         return wrong.as_non_monotonic_read() or wrong.as_changed_index()
-    if result := wrong.as_duplicate_write(overwrite):
+    replicas = evidence.derive(Replicas)
+    if result := wrong.as_duplicate_write(overwrite, replicas):
         return result
     # A recovery phase restarts stalled nodes. The reads before that say nothing about what they end with.
-    stops_s = [stop.at_s for stop in evidence.records(Stopped) if stop.at_s < read.operation.invoked_s]
-    miss = _MissedWrite(check, history, read, overwrite, max([recovery_s, *stops_s]))
+    stops_s = [stop.at_s for stop in evidence.records(Stopped) if stop.at_s < read.invoked_s]
+    miss = _MissedWrite(check, history, read, overwrite, max([recovery_s, *stops_s]), replicas)
     return miss.as_lost_write(evidence) or miss.as_diverged_replicas() or miss.as_stale_read()
 
 
 class _WrongRead:
     """A classifier of an incorrect read by its key's earlier operations. Each `as_` method tests for one anomaly."""
 
-    def __init__(self, check: str, history: KeyHistory, read: KeyRead) -> None:
+    def __init__(self, check: str, history: KeyHistory, read: Operation) -> None:
         self._check = check
         self._history = history
         self._read = read
-        self._op = read.operation
         self.sources = history.effects.get(read.value, [])
         """The writes that may have left the value."""
-        self._earlier = [other for other in history.reads if other.operation.completed_s < self._op.invoked_s]
-        self._first_seen = next((other.operation for other in self._earlier if other.value == read.value), None)
+        self._earlier = [other for other in history.reads if other.completed_s < self._read.invoked_s]
+        self._first_seen = next((other for other in self._earlier if other.value == read.value), None)
         """The first earlier read of the same value."""
 
     def overwrite(self) -> Effect | None:
         """Return the last write acknowledged before this read, if it overwrote the value after a client saw it."""
-        before = [effect for effect in self._history.acknowledged if effect.write.completed_s < self._op.invoked_s]
+        before = [effect for effect in self._history.acknowledged if effect.write.completed_s < self._read.invoked_s]
         if self._first_seen is None or not before:
             return None
         last = before[-1]
@@ -104,7 +104,7 @@ class _WrongRead:
         """Return whether `write` is a compare-and-set that expected the key's latest index, so had to succeed."""
         if not isinstance(write.request, Cas):
             return False
-        until_s = min(write.completed_s, self._op.completed_s)
+        until_s = min(write.completed_s, self._read.completed_s)
         effects = [effect for same_value in self._history.effects.values() for effect in same_value]
         indexes = [effect.log_index for effect in effects if effect.write.invoked_s < until_s]
         return None not in indexes and max(filter(None, indexes), default=0) == write.request.expected_index
@@ -112,7 +112,7 @@ class _WrongRead:
     def as_corrupt_read(self) -> CheckResult:
         return self._result(Anomaly.CORRUPT_READ, ", which no client wrote")
 
-    def as_duplicate_write(self, overwrite: Effect) -> CheckResult | None:
+    def as_duplicate_write(self, overwrite: Effect, replicas: Replicas) -> CheckResult | None:
         """Return a violation if the value reappeared after `overwrite` because its write was applied twice.
 
         The evidence is a later log index or, without indexes, that the write was still pending and its value stayed.
@@ -121,12 +121,12 @@ class _WrongRead:
         seen = self._first_seen
         if source is None or seen is None:
             return None
-        if self._op.modify_index and seen.modify_index:
-            is_later = self._op.modify_index > seen.modify_index
-            is_repeated = is_later and self._op.modify_index != overwrite.log_index  # That index has one write.
+        if self._read.modify_index and seen.modify_index:
+            is_later = self._read.modify_index > seen.modify_index
+            is_repeated = is_later and self._read.modify_index != overwrite.log_index  # That index has one write.
         else:
             was_pending = not source.acknowledged or source.write.completed_s > overwrite.write.invoked_s
-            later = _reads_since(self._op.invoked_s, self._history, self._read)
+            later = _reads_since(self._read.invoked_s, self._history, self._read, replicas)
             is_repeated = was_pending and not any(other.value == overwrite.value for other in later)
         if not is_repeated:
             return None
@@ -141,16 +141,16 @@ class _WrongRead:
         previous = self._earlier[-1]
         if previous.value == self._read.value:
             return None
-        clause = f", after {previous.operation.node} had returned {shown_value(previous.value)}"
-        return self._result(Anomaly.NON_MONOTONIC_READ, clause, previous.operation)
+        clause = f", after {previous.node} had returned {shown_value(previous.value)}"
+        return self._result(Anomaly.NON_MONOTONIC_READ, clause, previous)
 
     def as_changed_index(self) -> CheckResult | None:
         """Return a violation if the value was read at another log index than its write was acknowledged at."""
         source = self._only_source()
-        index = self._op.modify_index
+        index = self._read.modify_index
         if source is None or not index or source.log_index in (None, index):
             return None
-        if index < (source.log_index or 0) and self._op.completed_s < source.write.completed_s:
+        if index < (source.log_index or 0) and self._read.completed_s < source.write.completed_s:
             clause = f" with index {index}, before {source.write.node} acknowledged it with index {source.log_index}"
             return self._result(Anomaly.DUPLICATE_WRITE, clause, source.write)
         return self._result(Anomaly.CHANGED_INDEX, f" with index {index}, not {source.log_index}", source.write)
@@ -161,24 +161,27 @@ class _WrongRead:
 
     def _result(self, anomaly: Anomaly, clause: str, *earlier: Operation) -> CheckResult:
         """Return a violation that describes the read, continues with `clause`, and also cites `earlier`."""
-        op = self._op
-        returned = f"{op.node} returned {shown_value(self._read.value)} for {self._history.key} at {op.completed_s:.4f}"
-        return violation(self._check, returned + clause, *earlier, op).named(anomaly)
+        read = self._read
+        returned = f"{read.node} returned {shown_value(read.value)} for {self._history.key} at {read.completed_s:.4f}"
+        return violation(self._check, returned + clause, *earlier, read).named(anomaly)
 
 
 class _MissedWrite:
     """A classifier of a read that missed a write, by the key's later reads. Each `as_` method tests for one anomaly."""
 
-    def __init__(self, check: str, history: KeyHistory, read: KeyRead, missed: Effect, recovery_s: float) -> None:
+    def __init__(
+        self, check: str, history: KeyHistory, read: Operation, missed: Effect, recovery_s: float, replicas: Replicas
+    ) -> None:
         self._check = check
         self._history = history
         self._read = read
+        self._is_linearizable = replicas.is_linearizable(read)
         self._missed = missed
         self._recovery_s = recovery_s
-        self._later = _reads_since(read.operation.invoked_s, history, read)
-        self._final = _reads_since(max(recovery_s, missed.write.completed_s), history, read)
+        self._later = _reads_since(read.invoked_s, history, read, replicas)
+        self._final = _reads_since(max(recovery_s, missed.write.completed_s), history, read, replicas)
         """The reads after all faults were healed. Their order is arbitrary, so some may precede the wrong read."""
-        self._last = {later.operation.node: later for later in self._final or self._later}
+        self._last = {later.node: later for later in self._final or self._later}
         """Each node's last read. If there are final reads, only those count."""
         self._newer_values = self._find_newer_values()
         self._lacking = self._find_lacking()
@@ -196,46 +199,49 @@ class _MissedWrite:
     def _find_lacking(self) -> list[str]:
         """Return the nodes whose last read has the outdated value, or none if a client wrote that value again."""
         sources = self._history.effects.get(self._read.value, ())
-        if any(source.write.invoked_s > self._read.operation.completed_s for source in sources):
+        if any(source.write.invoked_s > self._read.completed_s for source in sources):
             return []
         return sorted(node for node, last in self._last.items() if last.value == self._read.value)
 
     def as_lost_write(self, evidence: Evidence) -> CheckResult | None:
         """Return a violation if the key's last read still has the outdated value, and no node has a newer value."""
         write = self._missed.write
-        op = self._read.operation
-        if self._having or self._later[-1].operation.node not in self._lacking:
+        if self._having or self._later[-1].node not in self._lacking:
             return None
         if self._final or write.node in self._lacking:
             anomaly = Anomaly.LOST_WRITE
-        elif _was_kept_behind(op, write, evidence) and not _may_have_lost(write, op.completed_s, evidence):
+        elif _was_kept_behind(self._read, write, evidence) and not _may_have_lost(
+            write, self._read.completed_s, evidence
+        ):
             return None  # The fault explains a stale read, and nothing suggests a loss.
         elif self._ends_with_newer_value():
             return None
         else:
             anomaly = Anomaly.LOST_OR_STALE
-        reason = f"{self._contradiction()} at {op.completed_s:.4f}"
+        reason = f"{self._contradiction()} at {self._read.completed_s:.4f}"
         if len(self._later) > 1:
             reason += " and later"
         confirmation = self._last_confirmation()
-        cited = [write, confirmation, op] if confirmation else [write, op]
+        cited = [write, confirmation, self._read] if confirmation else [write, self._read]
         return violation(self._check, reason, *cited).named(anomaly)
 
     def as_diverged_replicas(self) -> CheckResult | None:
         """Return a violation if the read's node keeps the outdated value, while other nodes have a newer value."""
         write = self._missed.write
-        op = self._read.operation
-        if not self._having or op.node not in self._lacking or self._may_be_late():
+        if not self._having or self._read.node not in self._lacking or self._may_be_late():
             return None
         reason = f"{self._contradiction()} to the end, unlike {listed(self._having)}"
         confirmation = self._last_confirmation()
-        cited = [write, confirmation, op] if confirmation and confirmation.node == op.node else [write, op]
+        cited = (
+            [write, confirmation, self._read]
+            if confirmation and confirmation.node == self._read.node
+            else [write, self._read]
+        )
         return violation(self._check, reason, *cited).named(Anomaly.DIVERGED_REPLICAS)
 
     def as_stale_read(self) -> CheckResult:
         """Return the violation as a stale read, with a note on whether a later read returned the missed value."""
         write = self._missed.write
-        op = self._read.operation
         returned = "no value" if self._read.value is None else "an old value"
         if self._missed.value is None:
             acknowledged = "its deletion"
@@ -243,14 +249,14 @@ class _MissedWrite:
             acknowledged = "a write to it"
         else:
             acknowledged = "a newer one"
-        gap = _duration(op.invoked_s - write.completed_s)
-        reason = f"{op.node} returned {returned} of {self._history.key}, "
+        gap = _duration(self._read.invoked_s - write.completed_s)
+        reason = f"{self._read.node} returned {returned} of {self._history.key}, "
         reason += f"{gap} after {write.node} had acknowledged {acknowledged}"
-        if readers := {later.operation.node for later in self._later if later.value == self._missed.value}:
+        if readers := {later.node for later in self._later if later.value == self._missed.value}:
             note = f"the write is not lost: {listed(sorted(readers))} returned it later"
         else:
             note = "no later read shows whether the write is lost"
-        return replace(violation(self._check, reason, write, op).named(Anomaly.STALE_READ), notes=(note,))
+        return replace(violation(self._check, reason, write, self._read).named(Anomaly.STALE_READ), notes=(note,))
 
     def _ends_with_newer_value(self) -> bool:
         """Return whether the recovery phase has read a newer value.
@@ -258,25 +264,23 @@ class _MissedWrite:
         Its reads of converged nodes are local, not linearizable.
         """
         last = self._history.reads[-1]
-        return last.operation.invoked_s >= self._recovery_s and last.value in self._newer_values
+        return last.invoked_s >= self._recovery_s and last.value in self._newer_values
 
     def _may_be_late(self) -> bool:
         """Return whether the read's node may merely be lagging: its last read came too early to prove divergence."""
-        if not self._read.is_fresh:
+        if not self._is_linearizable:
             return False  # A stale read is wrong only on a node that had converged.
-        newer_reads = (later.operation for later in self._later if later.value in self._newer_values)
+        newer_reads = (later for later in self._later if later.value in self._newer_values)
         contradicted_s = min((read.completed_s for read in newer_reads), default=math.inf)
         due_s = min(self._recovery_s, contradicted_s + LAG_S)
-        return self._last[self._read.operation.node].operation.invoked_s <= due_s
+        return self._last[self._read.node].invoked_s <= due_s
 
     def _last_confirmation(self) -> Operation | None:
         """Return the last read of the missed value between its acknowledgement and the wrong read."""
         since_s = self._missed.write.completed_s
-        until_s = self._read.operation.invoked_s
-        for op, value, _ in reversed(self._history.reads):
-            if value == self._missed.value and since_s < op.completed_s < until_s:
-                return op
-        return None
+        until_s = self._read.invoked_s
+        between = (read for read in reversed(self._history.reads) if since_s < read.completed_s < until_s)
+        return next((read for read in between if read.value == self._missed.value), None)
 
     def _contradiction(self) -> str:
         """Return a sentence such as "k = 'b' was acknowledged by n1 at 1.0000, but n2 and n3 read 'a'"."""
@@ -287,12 +291,10 @@ class _MissedWrite:
         return f"{acknowledged}, but {listed(self._lacking)} read {shown_value(self._read.value)}"
 
 
-def _reads_since(since_s: float, history: KeyHistory, wrong: KeyRead) -> list[KeyRead]:
+def _reads_since(since_s: float, history: KeyHistory, wrong: Operation, replicas: Replicas) -> list[Operation]:
     """Return the reads invoked from `since_s` on. If the wrong read is linearizable, only linearizable reads count."""
-    reads = [read for read in history.reads if read.operation.invoked_s >= since_s]
-    if wrong.is_fresh:
-        return [read for read in reads if read.is_fresh]
-    return reads
+    reads = [read for read in history.reads if read.invoked_s >= since_s]
+    return list(filter(replicas.is_linearizable, reads)) if replicas.is_linearizable(wrong) else reads
 
 
 def _was_kept_behind(read: Operation, write: Operation, evidence: Evidence) -> bool:

@@ -18,11 +18,11 @@ from functools import partial
 from bench.core.analysis.other_clients import unrecorded_writes
 from bench.core.analysis.periods import fault_periods
 from bench.core.evidence import Evidence
-from bench.core.operations import Access, Outcome, Request
+from bench.core.operations import Access, Operation, Outcome, Request
 from bench.core.timeline import Converged, FaultBegan, RecoveryFinished, RoundEnded, UserCommand
 from bench.core.verdict import Anomaly, CheckResult, Verdict, by_precedence
 from bench.workloads.key_value.anomalies import name_wrong_read
-from bench.workloads.key_value.histories import Effect, KeyHistory, KeyRead, Replicas, key_histories
+from bench.workloads.key_value.histories import Effect, KeyHistory, Replicas, key_histories
 from bench.workloads.key_value.requests import Cas, Delete, Freshness, Get, GetAll, WriteRequest
 from faults.phrases import counted, listed
 
@@ -48,7 +48,7 @@ def acknowledged_writes_survive(evidence: Evidence) -> CheckResult:
     written = [history for history in written if not _is_overwritten_by_others(history, evidence)]
     if not written:
         return CheckResult(CHECK, Verdict.SKIPPED, "other clients have written each key last")
-    readers_of_keys = [_readers(history, evidence) for history in written]
+    readers_of_keys = [_readers(history, evidence.derive(Replicas)) for history in written]
     if unread := readers_of_keys.count(set()):
         reason = f"{unread} of {counted(len(written), 'written key')} not read back after the last acknowledged write"
         return CheckResult(CHECK, Verdict.UNKNOWN, f"{reason}, because the final reads did not complete")
@@ -64,11 +64,10 @@ def _is_overwritten_by_others(history: KeyHistory, evidence: Evidence) -> bool:
     return unrecorded_writes(evidence).may_have_written(history.key, last_s)
 
 
-def _readers(history: KeyHistory, evidence: Evidence) -> set[str]:
+def _readers(history: KeyHistory, replicas: Replicas) -> set[str]:
     """Return the nodes that served a read which had to reflect the key's last acknowledged write."""
     last_s = max(effect.write.completed_s for effect in history.acknowledged)
-    fresh_s = _fresh_s(history, evidence)
-    return {read.operation.node for read, at_s in zip(history.reads, fresh_s, strict=True) if at_s >= last_s}
+    return {read.node for read in history.reads if replicas.fresh_s(read) >= last_s}
 
 
 def count_verified(evidence: Evidence) -> tuple[int, int]:
@@ -79,12 +78,12 @@ def count_verified(evidence: Evidence) -> tuple[int, int]:
     """
     histories = key_histories(evidence).values()
     acknowledged_s = sorted(effect.write.completed_s for history in histories for effect in history.acknowledged)
+    fresh_s = evidence.derive(Replicas).fresh_s
     verified = 0
     for history in histories:
         requests = [effect.write.request for effect in history.acknowledged]
         expected = {request.expected_index for request in requests if isinstance(request, Cas | Delete)} - {None}
-        reads = sorted(zip(_fresh_s(history, evidence), history.reads, strict=True), key=lambda pair: pair[0])
-        last_read_s = {read.value: fresh_s for fresh_s, read in reads}
+        last_read_s = {read.value: fresh_s(read) for read in sorted(history.reads, key=fresh_s)}
         for effect in history.acknowledged:
             written_by_then = bisect.bisect_right(acknowledged_s, last_read_s.get(effect.value, -math.inf))
             was_read = written_by_then > bisect.bisect_right(acknowledged_s, effect.write.completed_s)
@@ -128,10 +127,10 @@ def wrong_reads(check: str, evidence: Evidence) -> list[CheckResult]:
     recovery_s = _recovery_s(evidence)
     results = []
     for history in key_histories(evidence).values():
-        first_loss = next(_losses(history, _fresh_s(history, evidence)), None)
-        if first_loss is None:
+        first_miss = next(_missed_writes(history, evidence.derive(Replicas)), None)
+        if first_miss is None:
             continue
-        missed, read = first_loss
+        missed, read = first_miss
         if result := name_wrong_read(check, evidence, history, read, missed, recovery_s):
             results.append(result)
     return by_precedence(results)
@@ -156,17 +155,8 @@ def _healed_by_user_s(evidence: Evidence) -> float:
     return min((command.since_s for command in later if command.has_converged), default=math.inf)
 
 
-def _fresh_s(history: KeyHistory, evidence: Evidence) -> list[float]:
-    """Return a time for each read of the key: the read must reflect all writes acknowledged before that time."""
-    replicas = evidence.derive(Replicas)
-    return [op.invoked_s if fresh else replicas.converged_since(op) for op, _, fresh in history.reads]
-
-
-def _losses(history: KeyHistory, fresh_s: Sequence[float]) -> Iterator[tuple[Effect, KeyRead]]:
-    """Yield (write, read) for each read that missed an acknowledged write.
-
-    `fresh_s` has a time for each read, which must reflect all writes acknowledged before then.
-    """
+def _missed_writes(history: KeyHistory, replicas: Replicas) -> Iterator[tuple[Effect, Operation]]:
+    """Yield (write, read) for each read of the key that missed an acknowledged write which it had to reflect."""
     done = sorted(history.acknowledged, key=lambda effect: effect.write.completed_s)
     by_log = all(effect.log_index is not None for effect in done) and history.has_growing_indexes()
 
@@ -177,8 +167,8 @@ def _losses(history: KeyHistory, fresh_s: Sequence[float]) -> Iterator[tuple[Eff
 
     # `latest[n]` is the write that starts last among the first n + 1 to be acknowledged.
     latest: list[Effect] = list(itertools.accumulate(done, partial(max, key=lambda effect: span(effect)[0])))
-    for read, since_s in zip(history.reads, fresh_s, strict=True):
-        count = bisect.bisect_right(done, since_s, key=lambda effect: effect.write.completed_s)
+    for read in history.reads:
+        count = bisect.bisect_right(done, replicas.fresh_s(read), key=lambda effect: effect.write.completed_s)
         if not count:
             continue
         last = latest[count - 1]
@@ -186,5 +176,5 @@ def _losses(history: KeyHistory, fresh_s: Sequence[float]) -> Iterator[tuple[Eff
             continue
         sources = history.effects.get(read.value, ())
         later = (effect for effect in sources if not effect.acknowledged or span(effect)[1] > span(last)[0])
-        if not any(effect.write.invoked_s <= read.operation.completed_s for effect in later):
+        if not any(effect.write.invoked_s <= read.completed_s for effect in later):
             yield last, read

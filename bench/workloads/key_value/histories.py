@@ -3,7 +3,7 @@
 import bisect
 import math
 from collections import defaultdict
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from bench.checkers.fault_coverage import duplicated_writes
@@ -25,21 +25,13 @@ class Effect(NamedTuple):
     log_index: int | None = None
 
 
-class KeyRead(NamedTuple):
-    """A successful read of one key."""
-
-    operation: Operation
-    value: str | None
-    is_fresh: bool
-    """Whether it must reflect all writes acknowledged before its invocation."""
-
-
 class KeyHistory:
     """The single-key operations on one key, in order of completion."""
 
     def __init__(self, key: str) -> None:
         self.key = key
-        self.reads: list[KeyRead] = []
+        self.reads: list[Operation] = []
+        """The successful reads."""
         self.writes: list[tuple[Operation, str | None]] = []
         """Every write with its value, even if it failed."""
         self.acknowledged: list[Effect] = []
@@ -68,7 +60,6 @@ def key_histories(evidence: Evidence) -> Mapping[str, KeyHistory]:
 
 
 def _split_history(evidence: Evidence) -> dict[str, KeyHistory]:
-    is_fresh = linearizable_reads(evidence)
     duplicated = duplicated_writes(evidence)
     histories: dict[str, KeyHistory] = {}
     for operation in evidence.history:
@@ -79,23 +70,15 @@ def _split_history(evidence: Evidence) -> dict[str, KeyHistory]:
             if isinstance(part.request, WriteRequest):
                 histories[key].add_write(part, part.request.items[0].value, duplicated=duplicated(part))
             elif part.ok:
-                histories[key].reads.append(KeyRead(part, part.value, is_fresh(part)))
+                histories[key].reads.append(part)
     return histories
 
 
-def linearizable_reads(evidence: Evidence) -> Callable[[Operation], bool]:
-    """Return a predicate for reads that must reflect all earlier acknowledged writes.
-
-    A lease read qualifies only if it completed while clock drift was bounded.
-    """
-    until_s = {Freshness.STALE: -math.inf, Freshness.LEASE: drift_bounded_until_s(evidence)}
-    return lambda op: isinstance(op.request, Get) and op.completed_s < until_s.get(op.request.freshness, math.inf)
-
-
 class Replicas:
-    """The times at which each node restarted, after which it may serve older data, and at which it had converged."""
+    """The restarts, convergence and clock drift of a run's nodes, which decide how stale each read may be."""
 
     def __init__(self, evidence: Evidence) -> None:
+        self._leases_until_s = drift_bounded_until_s(evidence)
         self._restarts_s: dict[str, list[float]] = defaultdict(list)
         self._converged: dict[str, list[Converged]] = defaultdict(list)
         for record in evidence.timeline:
@@ -113,6 +96,16 @@ class Replicas:
         before = bisect.bisect_right(restarts_s, operation.invoked_s)
         after = bisect.bisect_right(restarts_s, operation.completed_s)
         return (operation.node, before) if before == after else None
+
+    def is_linearizable(self, op: Operation) -> bool:
+        """Return whether `op` is a linearizable read, or a lease read that completed while clock drift was bounded."""
+        if not isinstance(op.request, Get) or op.request.freshness is Freshness.STALE:
+            return False
+        return op.request.freshness is Freshness.LINEARIZABLE or op.completed_s < self._leases_until_s
+
+    def fresh_s(self, read: Operation) -> float:
+        """Return the time up to which the read must reflect all acknowledged writes, or -infinity if it need not."""
+        return read.invoked_s if self.is_linearizable(read) else self.converged_since(read)
 
     def converged_since(self, read: Operation) -> float:
         """Return the time up to which the read's node is known to have all acknowledged writes.

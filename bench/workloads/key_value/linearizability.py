@@ -13,7 +13,7 @@ from bench.core.operations import Operation
 from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.workloads.key_value.anomalies import name_wrong_read
 from bench.workloads.key_value.durability import wrong_reads
-from bench.workloads.key_value.histories import key_histories, linearizable_reads
+from bench.workloads.key_value.histories import Replicas, key_histories
 from bench.workloads.key_value.log_order import inversions, linearizes_in_log_order
 from bench.workloads.key_value.model import DELETES, observed_indexes, step_with_strict_deletes, store, write_index
 from bench.workloads.key_value.requests import NO_KEY, Cas, Delete, Get, Put, WriteRequest
@@ -51,7 +51,7 @@ def _with_anomaly(result: CheckResult, evidence: Evidence) -> CheckResult | None
         writes = histories[key].writes
         refused = {value for write, value in writes if value and not write.ok and write.completed_s == result.at_s}
         for read in histories[key].reads:
-            if read.operation.completed_s != result.at_s and read.value not in refused:
+            if read.completed_s != result.at_s and read.value not in refused:
                 continue
             if named := name_wrong_read(CHECK, evidence, histories[key], read):
                 return replace(result, reason=named.reason, anomaly=named.anomaly)
@@ -59,8 +59,8 @@ def _with_anomaly(result: CheckResult, evidence: Evidence) -> CheckResult | None
 
 
 def _check_order(evidence: Evidence) -> CheckResult:
-    is_fresh = linearizable_reads(evidence)
-    operations = (op for op in evidence.history if isinstance(op.request, WriteRequest) or is_fresh(op))
+    replicas = evidence.derive(Replicas)
+    operations = (op for op in evidence.history if isinstance(op.request, WriteRequest) or replicas.is_linearizable(op))
     strict_deletes = evidence.guarantees.get("deletes") == "strict"
     calls = list(calls_of(operations, duplicated_writes(evidence), strict_deletes=strict_deletes))
     writes = [call for call in kv.resolve_unknown(calls) if write_index(call) is not None]

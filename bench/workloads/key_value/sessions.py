@@ -22,7 +22,7 @@ from bench.core.operations import Access, Operation
 from bench.core.text.phrases import short
 from bench.core.verdict import Anomaly, CheckResult, Verdict, passed
 from bench.workloads.key_value.anomalies import name_wrong_read
-from bench.workloads.key_value.histories import KeyHistory, KeyRead, Replicas, key_histories
+from bench.workloads.key_value.histories import KeyHistory, Replicas, key_histories
 from bench.workloads.key_value.requests import Cas, Get, GetAll
 from faults.phrases import counted, listed
 
@@ -53,19 +53,20 @@ class BoundedRead(NamedTuple):
 def stale_reads_were_written(evidence: Evidence) -> CheckResult:
     """Check that each local read returns the value of a write that may have taken effect by then."""
     check = "stale_reads_were_written"
-    reads = _stale_reads(evidence)
+    histories = key_histories(evidence)
+    reads = [op for history in histories.values() for op in history.reads if op.request.access is Access.STALE_READ]
     # At most one compare-and-set can succeed for each key and expected index.
     winners = {
         (op.request.key, op.request.expected_index): op
         for op in evidence.history
         if op.ok and isinstance(op.request, Cas)
     }
-    for history, read in reads:
+    for read in sorted(reads, key=lambda read: read.completed_s):
+        history = histories[read.request.objects[0]]
         sources = [effect.write for effect in history.effects.get(read.value, ())]
         if read.value is not None and not any(write.invoked_s <= read.completed_s for write in sources):
-            stale = KeyRead(read, read.value, is_fresh=False)
             was_refused = not sources and any(value == read.value for _, value in history.writes)
-            named = name_wrong_read(check, evidence, history, stale) if was_refused else None
+            named = name_wrong_read(check, evidence, history, read) if was_refused else None
             return named or _unwritten_value(check, history.key, read, sources)
         if len(sources) != 1 or not isinstance(sources[0].request, Cas):
             continue
@@ -78,14 +79,6 @@ def stale_reads_were_written(evidence: Evidence) -> CheckResult:
             result = violation(check, reason, write, winner, read).named(Anomaly.DIRTY_READ)
             return replace(result, is_secondary=True)
     return passed(check, len(reads), f"{counted(len(reads), 'local read')}, all of written values", "no local read")
-
-
-def _stale_reads(evidence: Evidence) -> list[tuple[KeyHistory, Operation]]:
-    """Return each successful stale read of one key with that key's history, in order of completion."""
-    reads = []
-    for history in key_histories(evidence).values():
-        reads += [(history, op) for op, _, _ in history.reads if op.request.access is Access.STALE_READ]
-    return sorted(reads, key=lambda pair: pair[1].completed_s)
 
 
 def _unwritten_value(check: str, key: str, read: Operation, later_writes: Sequence[Operation]) -> CheckResult:

@@ -18,7 +18,7 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome
 from bench.core.verdict import Check, CheckResult, Verdict
 from bench.core.workload import KeyState, WasWritten
-from bench.workloads.key_value.histories import Replicas, key_histories, linearizable_reads
+from bench.workloads.key_value.histories import Replicas, key_histories
 from bench.workloads.key_value.requests import Delete, DeleteAll, Get, GetAll, Item, SetAll, WriteRequest
 from faults.phrases import some_of
 
@@ -85,7 +85,6 @@ class _Observations:
         self._was_written = was_written
         self._histories = key_histories(evidence)
         self._replicas = evidence.derive(Replicas)
-        self._is_fresh = linearizable_reads(evidence)
         self._acknowledged = {
             key: sorted((effect.write for effect in history.acknowledged), key=lambda write: write.completed_s)
             for key, history in self._histories.items()
@@ -126,8 +125,7 @@ class _Observations:
 
     def _last_due_write(self, op: Operation, key: str) -> Operation | None:
         """Return the last acknowledged write of the key that the operation must reflect, or None if there is none."""
-        is_fresh = isinstance(op.request, WriteRequest) or self._is_fresh(op)
-        fresh_s = op.invoked_s if is_fresh else self._replicas.converged_since(op)
+        fresh_s = op.invoked_s if isinstance(op.request, WriteRequest) else self._replicas.fresh_s(op)
         writes = self._acknowledged[key]
         count = bisect.bisect_left(writes, fresh_s, key=lambda write: write.completed_s)
         return writes[count - 1] if count else None
