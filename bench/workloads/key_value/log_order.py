@@ -8,14 +8,12 @@ Success proves linearizability in a few steps per call. Failure proves nothing, 
 `bench.checkers.linearizability.order_search` must decide.
 """
 
-from __future__ import annotations
-
 import bisect
 import heapq
 import itertools
 import math
 from collections import defaultdict
-from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple, TypeVar
 
 from bench.checkers.linearizability.models import ILLEGAL, Call
@@ -92,8 +90,6 @@ class _Progress(NamedTuple):
     state: Any
     waiting: tuple[_Window, ...] = ()
     """Read-only calls that may be placed now, in order of invocation."""
-    begun: int = 0
-    """The number of read-only calls that have entered `waiting`."""
     used: int = 0
     """Bit mask of the placed writes of unknown outcome."""
 
@@ -101,57 +97,77 @@ class _Progress(NamedTuple):
 class _OrderBuilder:
     """An attempt to linearize one object's calls by fitting the other calls between the writes, in log order.
 
-    The builder places a write of unknown outcome as soon as a read needs it. Placed later, it could hide a newer write.
+    While `eager`, it places a write of unknown outcome as soon as a read needs it. Later, it could hide a newer write.
     Early placement can make another call illegal, so at a dead end the builder backtracks and places such writes late.
     """
 
     def __init__(self, part: ObjectHistory, writes: Mapping[int, _IndexedWrite]) -> None:
         self._part = part
         self._writes = tuple(writes.values())
-        self._eager = True
-        positions = _Positions(self._writes)
-        placed_by_index = {write.number for write in self._writes if write.acknowledged}
-        reads = (number for number in range(part.end) if number not in placed_by_index)
-        self._read_windows = _read_windows(part, tuple(writes), reads, positions)
+        # A write takes effect after all earlier writes were invoked, and before any later write completed.
+        self._earliest_s = list(itertools.accumulate((write.invoked_s for write in self._writes), max))
+        self._latest_s = list(itertools.accumulate((write.completed_s for write in reversed(self._writes)), min))[::-1]
+        self._reads: dict[int, list[_Window]] = defaultdict(list)
+        """Read-only calls by `after`, in order of invocation."""
+        for read in self._read_windows(tuple(writes)):
+            self._reads[read.after].append(read)
         self._unknown: dict[Hashable, list[_Window]] = defaultdict(list)
         """Writes of unknown outcome by `kinds_of`, in order of invocation."""
         for number in range(part.end, len(part.calls)):
             for kind in kinds_of(part.calls[number]):
-                self._unknown[kind].append(_Window(number, *positions.of(part.calls[number])))
+                self._unknown[kind].append(self._window(number))
         self._progress = _Progress(part.initial)
 
+    def _window(self, number: int) -> _Window:
+        """Return the positions among the writes that real time allows for call `number`."""
+        call = self._part.calls[number]
+        after = bisect.bisect_left(self._latest_s, call.invoked_s)
+        return _Window(number, after, until=bisect.bisect_right(self._earliest_s, call.completed_s))
+
+    def _read_windows(self, indexes: Sequence[int]) -> Iterator[_Window]:
+        """Yield the possible positions of each read-only call among the writes, whose log indexes are `indexes`.
+
+        A call follows the writes that it observed, and those observed by calls that completed before its invocation.
+        """
+        calls = self._part.calls
+        acknowledged = {write.number for write in self._writes if write.acknowledged}
+        reads = (number for number in range(self._part.end) if number not in acknowledged)
+        in_flight: list[tuple[float, int]] = []
+        min_after = 0
+        for number in sorted(reads, key=lambda number: calls[number].invoked_s):
+            while in_flight and in_flight[0][0] < calls[number].invoked_s:
+                _, completed_after = heapq.heappop(in_flight)
+                min_after = max(min_after, completed_after)
+            window = self._window(number)
+            observed = [bisect.bisect(indexes, index) for index in observed_indexes(calls[number])]
+            after = max(window.after, min_after, *observed)
+            heapq.heappush(in_flight, (calls[number].completed_s, after))
+            yield window._replace(after=after)
+
     def succeeds(self) -> bool:
-        if any(read.after > read.until for read in self._read_windows):
+        if any(read.after > read.until for reads in self._reads.values() for read in reads):
             return False
         checkpoints = [self._progress]
-        while len(checkpoints) <= len(self._writes) + 1:
-            done = len(checkpoints) - 1
-            if not self._advance(done) and not self._retry_lazily(done, checkpoints):
+        for done in range(len(self._writes) + 1):
+            if not self._extend(checkpoints, done, eager=True):
+                del checkpoints[max(done - MAX_BACKTRACK_WRITES, 0) + 1 :]
+                if not self._extend(checkpoints, done, eager=False):
+                    return False
+        return True
+
+    def _extend(self, checkpoints: list[_Progress], last: int, *, eager: bool) -> bool:
+        """Linearize from the last checkpoint through write `last`, with a checkpoint per write. False at a dead end."""
+        self._progress = checkpoints[-1]
+        for done in range(len(checkpoints) - 1, last + 1):
+            if not self._advance(done, eager=eager):
                 return False
             checkpoints.append(self._progress)
-        return not self._progress.waiting and self._progress.begun == len(self._read_windows)
+        return True
 
-    def _retry_lazily(self, done: int, checkpoints: list[_Progress]) -> bool:
-        """Backtrack to a checkpoint, and return whether write `done` fits if unknown-outcome writes are placed late."""
-        start = max(done - MAX_BACKTRACK_WRITES, 0)
-        self._progress = checkpoints[start]
-        self._eager = False
-        del checkpoints[start + 1 :]
-        while len(checkpoints) <= done and self._advance(len(checkpoints) - 1):
-            checkpoints.append(self._progress)
-        succeeded = len(checkpoints) > done and self._advance(done)
-        self._eager = True
-        return succeeded
-
-    def _advance(self, done: int) -> bool:
+    def _advance(self, done: int, *, eager: bool) -> bool:
         """Linearize the next write after the first `done`, and the calls due before it. Return False if illegal."""
-        begun = self._progress.begun
-        waiting = list(self._progress.waiting)
-        while begun < len(self._read_windows) and self._read_windows[begun].after <= done:
-            waiting.append(self._read_windows[begun])
-            begun += 1
-        self._progress = self._progress._replace(waiting=tuple(waiting), begun=begun)
-        while self._place_reads(done):
+        self._progress = self._progress._replace(waiting=(*self._progress.waiting, *self._reads[done]))
+        while self._place_reads(done, eager=eager):
             pass
         if any(read.until <= done for read in self._progress.waiting):
             return False
@@ -162,13 +178,13 @@ class _OrderBuilder:
             return self._place(write.number, done)
         return self._place_enabling_write(write.number, done)
 
-    def _place_reads(self, done: int) -> bool:
+    def _place_reads(self, done: int, *, eager: bool) -> bool:
         """Linearize the waiting read-only calls that are legal after `done` writes. Return whether there were any."""
         unplaced: list[_Window] = []
         earliest_completion_s = math.inf  # Of an unplaced call. Calls that were invoked later must wait.
         for read in self._progress.waiting:
             call = self._part.calls[read.number]
-            force = self._eager or read.until <= done
+            force = eager or read.until <= done
             if call.invoked_s <= earliest_completion_s and self._place(read.number, done, force=force):
                 continue
             unplaced.append(read)
@@ -216,47 +232,3 @@ class _OrderBuilder:
             first = next(unused, None)
             if first is not None and first.after <= done and calls[first.number].invoked_s <= until_s:
                 yield first.number
-
-
-def _read_windows(
-    part: ObjectHistory, indexes: Sequence[int], numbers: Iterable[int], place: _Positions
-) -> Sequence[_Window]:
-    """Return the range of possible positions among the writes for each read-only call in `numbers`, earliest first.
-
-    A call follows the writes that it observed, and those observed by calls that completed before its invocation.
-    """
-    by_start = sorted(numbers, key=lambda number: part.calls[number].invoked_s)
-    ended: list[tuple[float, int]] = []
-    min_after = 0
-    windows: list[_Window] = []
-    for number in by_start:
-        call = part.calls[number]
-        while ended and ended[0][0] < call.invoked_s:
-            _, ended_after = heapq.heappop(ended)
-            min_after = max(min_after, ended_after)
-        after, until = place.of(call)
-        seen = [bisect.bisect(indexes, index) for index in observed_indexes(call)]
-        windows.append(_Window(number, max(after, min_after, *seen), until))
-        heapq.heappush(ended, (call.completed_s, windows[-1].after))
-    return sorted(windows, key=lambda read: read.after)
-
-
-class _Positions:
-    """The positions among ordered writes that real time allows for a call."""
-
-    def __init__(self, writes: Sequence[_IndexedWrite]) -> None:
-        completed = sorted((write.completed_s, place) for place, write in enumerate(writes))
-        invoked = sorted((write.invoked_s, place) for place, write in enumerate(writes))
-        self._completed_s = [at_s for at_s, _ in completed]
-        self._last = list(itertools.accumulate((place + 1 for _, place in completed), max, initial=0))
-        """At `n`, the highest position just after one of the first `n` writes to complete."""
-        self._invoked_s = [at_s for at_s, _ in invoked]
-        latest_first = (place for _, place in reversed(invoked))
-        self._first = list(itertools.accumulate(latest_first, min, initial=len(writes)))[::-1]
-        """At `n`, the lowest position of a write that is not among the first `n` to be invoked."""
-
-    def of(self, call: Call) -> tuple[int, int]:
-        """Return how many writes must precede the call, and how many may."""
-        after = self._last[bisect.bisect_left(self._completed_s, call.invoked_s)]
-        until = self._first[bisect.bisect_right(self._invoked_s, call.completed_s)]
-        return after, until
