@@ -14,7 +14,6 @@ from typing import Any
 
 from bench.checkers.linearizability.models import Call, Model, format_value
 from bench.checkers.linearizability.order_search import (
-    Cost,
     DeadEnd,
     ModelFailedError,
     ObjectHistory,
@@ -221,35 +220,34 @@ class _Check:
         for name, part in self._parts.items():
             if not part.model.shortcut(part):
                 self._undecided[name] = {depth_first(part): 0, breadth_first(part): 0}
-            self._steps += part.take_cost(0).steps
+            self._steps += part.take_steps()
         slice_steps = FIRST_SLICE_STEPS
         while self._undecided:
-            for name, searches in tuple(self._undecided.items()):
+            for name in tuple(self._undecided):
                 try:
-                    self._run_slices(searches, slice_steps)
+                    self._run_slices(name, slice_steps)
                 except StopIteration as ended:
                     if ended.value is not None:
                         return Counterexample(name, self._parts[name], ended.value)
                     del self._undecided[name]
                 finally:
-                    self._steps += self._parts[name].take_cost(0).steps
+                    self._steps += self._parts[name].take_steps()
             slice_steps *= 2
         return None
 
-    def _run_slices(self, searches: dict[OrderSearch, int], slice_steps: int) -> None:
-        """Run each search for about `slice_steps` steps. A finished one raises StopIteration(`DeadEnd` or None)."""
+    def _run_slices(self, name: str, slice_steps: int) -> None:
+        """Run each search of object `name` for `slice_steps`. A finished one raises StopIteration with its result."""
+        searches = self._undecided[name]
         for search in tuple(searches):
-            left = slice_steps
-            while left > 0 and search in searches:
-                spent = next(search)
-                left -= spent.steps
-                searches[search] = spent.in_memory
-                self._spend(spent, searches)
+            slice_end = self._steps + slice_steps
+            while self._steps < slice_end and search in searches:
+                searches[search] = next(search)
+                self._steps += self._parts[name].take_steps()
+                self._enforce_budget(searches)
 
-    def _spend(self, spent: Cost, searches: dict[OrderSearch, int]) -> None:
-        """Charge the budget, or raise _OverBudgetError. If memory runs out, first drop the largest of `searches`."""
+    def _enforce_budget(self, searches: dict[OrderSearch, int]) -> None:
+        """Raise _OverBudgetError at a limit. If memory runs out, first drop the largest of `searches`."""
         budget = self._budget
-        self._steps += spent.steps
         if self._steps > budget.steps:
             raise _OverBudgetError(f"not decided within {budget.steps:,} steps")
         if budget.clock is not None and budget.clock() - self._began_s > budget.seconds:

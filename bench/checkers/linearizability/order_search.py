@@ -10,7 +10,7 @@ the open calls already linearized, and the calls of unknown outcome already used
   the most options. It is fast if many outcomes are unknown.
 
 Neither is always fast (the problem is NP-complete: Gibbons and Korach, "Testing Shared Memories", 1997), so the
-caller interleaves them. Each is a generator that yields its cost, and returns None on success or else `DeadEnd`.
+caller interleaves them. Each yields its number of configurations in memory, and returns None or a `DeadEnd`.
 
 Three pruning rules save most of the work without changing the result. A read-only call is linearized as soon as it
 is legal. An unknown call that would change nothing is skipped. Identical unknown calls are used in order of
@@ -30,18 +30,11 @@ from typing import Any, NamedTuple
 from bench.checkers.linearizability.models import ILLEGAL, Call, Model
 
 STEPS_PER_YIELD = 256
-"""A search yields its cost after this many steps, so that the caller can check the budget and run another search."""
+"""A search yields after this many model steps, so that the caller can check the budget and run another search."""
 
 
 class ModelFailedError(Exception):
     """An exception in the model. The message names the error and the call."""
-
-
-class Cost(NamedTuple):
-    steps: int
-    """Model steps since the last yield."""
-    in_memory: int
-    """Configurations now in memory."""
 
 
 LegalOrder = tuple[int, int, Any]
@@ -62,7 +55,15 @@ class DeadEnd(NamedTuple):
     """The state after `order`."""
 
 
-OrderSearch = Generator[Cost, None, DeadEnd | None]
+OrderSearch = Generator[int, None, DeadEnd | None]
+
+
+class _Completion(NamedTuple):
+    """The numbers of the calls that may be linearized just before a call completes."""
+
+    in_flight: tuple[int, ...]
+    reads_in_flight: tuple[int, ...]
+    unknown: range
 
 
 class ObjectHistory:
@@ -83,8 +84,7 @@ class ObjectHistory:
         """Each call's bit in the mask of open calls or, if its outcome is unknown, of used calls."""
         self.predecessors = self._predecessors()
         """For each unknown call, the bit of the previous identical call, or 0."""
-        self.read_only = [model.read_only(call) for call in known]
-        self.open, self.open_reads, self.available = self._at_completions()
+        self.completions = list(self._completions())
 
     def _predecessors(self) -> list[int]:
         last_bit: dict[Hashable, int] = {}
@@ -96,11 +96,8 @@ class ObjectHistory:
             last_bit[signature] = self.bits[number]
         return predecessors
 
-    def _at_completions(self) -> tuple[list[tuple[int, ...]], list[tuple[int, ...]], list[int]]:
-        """Return three lists with one item per completion.
-
-        The items are the open known calls, the read-only calls among them, and the number of the first unknown call
-        that is not yet invoked.
+    def _completions(self) -> Iterator[_Completion]:
+        """Yield the calls in flight at each completion, and assign the `bits` of the calls of known outcome.
 
         An invocation at the instant of a completion counts as earlier. The completing call is listed first, then the
         others by latest completion. That saved 90% of the steps in histories of 50 clients.
@@ -108,26 +105,22 @@ class ObjectHistory:
         calls = self.calls
         end = self.end
         arriving = sorted(range(end), key=lambda number: calls[number].invoked_s, reverse=True)
-        open_: list[int] = []
+        in_flight: list[int] = []
         free = list(range(end))  # A heap of the bit positions that no open call has. Reusing them keeps masks small.
         available = end
-        open_at: list[tuple[int, ...]] = []
-        open_reads_at: list[tuple[int, ...]] = []
-        available_at: list[int] = []
+        is_read_only = [self.model.read_only(call) for call in calls[:end]]
         for position in range(end):
             now_s = calls[position].completed_s
             while arriving and calls[arriving[-1]].invoked_s <= now_s:
                 number = arriving.pop()
-                insort(open_, number)
+                insort(in_flight, number)
                 self.bits[number] = 1 << heapq.heappop(free)
             while available < len(calls) and calls[available].invoked_s <= now_s:
                 available += 1
-            open_at.append((position, *reversed(open_[1:])))
-            open_reads_at.append(tuple(number for number in open_ if self.read_only[number]))
-            available_at.append(available)
-            open_.remove(position)
+            reads = tuple(number for number in in_flight if is_read_only[number])
+            yield _Completion((position, *reversed(in_flight[1:])), reads, range(end, available))
+            in_flight.remove(position)
             heapq.heappush(free, self.bits[position].bit_length() - 1)
-        return open_at, open_reads_at, available_at
 
     def step(self, number: int, state: Any) -> Any:
         """Return the state after `calls[number]`, or ILLEGAL. Raises ModelFailedError if the model raises."""
@@ -146,18 +139,18 @@ class ObjectHistory:
             ) from error
         return new
 
-    def take_cost(self, in_memory: int) -> Cost:
-        """Return the model steps taken so far with `in_memory`, the search's size, and reset the step count."""
-        cost = Cost(self.steps, in_memory)
+    def take_steps(self) -> int:
+        """Return the number of model steps since the last call of this method."""
+        steps = self.steps
         self.steps = 0
-        return cost
+        return steps
 
     def linearize_reads(self, position: int, mask: int, state: Any, order: LegalOrder) -> tuple[int, LegalOrder]:
         """Linearize the read-only calls that are legal in `state` and in flight when call `position` completes.
 
         Return the extended `mask` and `order`. `mask` has a bit for each in-flight call that is already linearized.
         """
-        for number in self.open_reads[position]:
+        for number in self.completions[position].reads_in_flight:
             if not mask & self.bits[number] and self.step(number, state) == state:
                 mask |= self.bits[number]
                 order = (order[0] + 1, number, order)
@@ -168,14 +161,14 @@ class ObjectHistory:
 
         The other arguments are the fields of the current `Configuration`.
         """
-        for number in self.open[position]:
+        for number in self.completions[position].in_flight:
             bit = self.bits[number]
             if mask & bit:
                 continue
             new = self.step(number, state)
             if new is not ILLEGAL:
                 yield mask | bit, used, new, (order[0] + 1, number, order)
-        for number in range(self.end, self.available[position]):
+        for number in self.completions[position].unknown:
             bit = self.bits[number]
             if used & bit or self.predecessors[number] & ~used:
                 continue
@@ -201,13 +194,13 @@ def _is_hashable(value: object) -> bool:
 
 
 def depth_first(part: ObjectHistory) -> OrderSearch:
-    """Search for a linearization by backtracking. Yield the costs, and return None on success or else a `DeadEnd`."""
-    seen: set[tuple[int, int, int, Any]] = set()
+    """Search for a linearization by backtracking. Yield the memory use, and return None on success or a `DeadEnd`."""
+    visited: set[tuple[int, int, int, Any]] = set()
     farthest = DeadEnd(0, EMPTY_ORDER, part.initial)
     stack: list[tuple[int, Iterator[Configuration]]] = [(0, iter([(0, 0, part.initial, EMPTY_ORDER)]))]
     while stack:
         if part.steps >= STEPS_PER_YIELD:
-            yield part.take_cost(len(seen) + len(stack))
+            yield len(visited) + len(stack)
         position, children = stack[-1]
         child = next(children, None)
         if child is None:
@@ -225,8 +218,8 @@ def depth_first(part: ObjectHistory) -> OrderSearch:
             return None
         if (position, order[0]) > (farthest.position, farthest.order[0]):
             farthest = DeadEnd(position, order, state)
-        if (position, mask, used, state) not in seen:
-            seen.add((position, mask, used, state))
+        if (position, mask, used, state) not in visited:
+            visited.add((position, mask, used, state))
             stack.append((position, part.children(position, mask, used, state, order)))
     return farthest
 
@@ -249,7 +242,7 @@ def breadth_first(part: ObjectHistory) -> OrderSearch:
         )
         while waiting:
             if part.steps >= STEPS_PER_YIELD:
-                yield part.take_cost(kept + len(waiting))
+                yield kept + len(waiting)
             mask, used, state, order = waiting.popleft()
             if not mask & bit:
                 mask, order = part.linearize_reads(position, mask, state, order)
