@@ -22,7 +22,7 @@ from bench.checkers.followers import leaders_between
 from bench.checkers.majorities import ROUND_TRIPS, Majority, majorities, small_latencies
 from bench.checkers.notes import causes_since_s, recent_faults, with_suggestion
 from bench.checkers.symptoms import Outage
-from bench.checkers.traces.leaderships import Leadership, leaderships
+from bench.checkers.traces.leaderships import leaderships
 from bench.checkers.waivers import waive
 from bench.core.analysis.backoff import backoff_periods
 from bench.core.analysis.periods import Period, awake_between, cluster_fault_periods, down_periods, fault_periods
@@ -91,6 +91,7 @@ OUTAGES_OF_STALLS: dict[StallOutcome | None, tuple[str, str]] = {
 """The kind of outage and its phrase, for each outcome of a stall that is an outage."""
 WITHOUT_SOME_NODES = ("never", "{recovered} only without some nodes")
 SPLIT_VIEWS = FailureSignature("split views")
+Interval = tuple[float, float]
 
 
 class _Attempt(NamedTuple):
@@ -406,34 +407,27 @@ def healed_s(evidence: Evidence) -> float:
     return max([0.0, *ends_s, *(start.at_s for start in evidence.records(Started))])
 
 
-def _leased_intervals(leadership: Leadership, evidence: Evidence) -> Iterator[Leadership]:
-    """Split a leadership wherever its lease lapsed. A leader that fails to step down may renew the lease later."""
-    leases = [
-        record
-        for record in evidence.traces[leadership.node]
-        if record["event"] == "lease" and record["term"] == leadership.term
-    ]
-    for earlier, later in itertools.pairwise(leases):
-        lapsed_s = earlier["until_s"]
-        if lapsed_s is not None and leadership.since_s < lapsed_s < later["at_s"] < leadership.until_s:
-            yield replace(leadership, until_s=lapsed_s)
-            leadership = replace(leadership, since_s=later["at_s"])
-    if leadership.since_s < leadership.until_s:
-        yield leadership
+def _leased_intervals(evidence: Evidence) -> Iterator[Interval]:
+    """Yield the intervals in which a leader held a lease. A leader that fails to step down may renew a lapsed lease."""
+    for leadership in leaderships(evidence):
+        trace = evidence.traces[leadership.node]
+        leases = [record for record in trace if record["event"] == "lease" and record["term"] == leadership.term]
+        since_s = leadership.since_s
+        for earlier, later in itertools.pairwise(leases):
+            lapsed_s = earlier["until_s"]
+            if lapsed_s is not None and since_s < lapsed_s < later["at_s"] < leadership.until_s:
+                yield since_s, lapsed_s
+                since_s = later["at_s"]
+        if since_s < leadership.until_s:
+            yield since_s, leadership.until_s
 
 
 def _find_leaderless(majority: Majority, evidence: Evidence) -> Iterator[Outage]:
     """Yield an outage for each time without a leader that outlasts the deadline. Any leaseholder counts as leader."""
-    leased = sorted(part for leadership in leaderships(evidence) for part in _leased_intervals(leadership, evidence))
-    since_s = majority.since_s
-    for leadership in (*leased, None):  # None stands for the time after the last leadership.
-        elected_s = math.inf if leadership is None else leadership.since_s
-        until_s = min(elected_s, majority.until_s)
-        if since_s < until_s and _due_s(since_s, evidence) < until_s:
-            interval = majority._replace(since_s=since_s, until_s=until_s)
-            yield _outage(interval, "no leader", "had no leader", evidence, has_ended=leadership is not None)
-        if leadership is not None:
-            since_s = max(since_s, leadership.until_s)
+    for since_s, elected_s in gaps_between(_leased_intervals(evidence), majority.since_s):
+        leaderless = Majority(since_s, min(elected_s, majority.until_s), majority.nodes)
+        if _due_s(since_s, evidence) < leaderless.until_s:
+            yield _outage(leaderless, "no leader", "had no leader", evidence, has_ended=math.isfinite(elected_s))
 
 
 def _due_s(since_s: float, evidence: Evidence) -> float:
@@ -468,8 +462,8 @@ def _slowdowns(evidence: Evidence) -> list[Period]:
     return periods
 
 
-def _hindrances(majority: Majority, evidence: Evidence) -> Iterator[Period]:
-    """Yield the fault periods that may have delayed the majority's responses, cut to its interval."""
+def _hindrances(majority: Majority, evidence: Evidence) -> Iterator[Interval]:
+    """Yield the parts of the majority's interval in which a fault may have delayed responses to clients."""
     for period in evidence.derive(_slowdowns):
         since_s = max(period.since_s, majority.since_s)
         until_s = min(period.until_s + period.delay_s, majority.until_s)
@@ -478,7 +472,7 @@ def _hindrances(majority: Majority, evidence: Evidence) -> Iterator[Period]:
         slowed = set(period.nodes) - majority.nodes
         is_latency = isinstance(period.fault, Delay | Bandwidth | SlowDisk | Toxic) and CLIENT not in slowed
         if not (is_latency and _are_followers(slowed, since_s, until_s, evidence)):
-            yield period._replace(since_s=since_s, until_s=until_s)
+            yield since_s, until_s
 
 
 def _are_followers(nodes: set[str], since_s: float, until_s: float, evidence: Evidence) -> bool:
@@ -510,28 +504,26 @@ def service_periods(evidence: Evidence) -> Iterator[Majority]:
         yield from _unhindered(majority, evidence)
 
 
-def _unhindered(majority: Majority, evidence: Evidence, idle: Iterable[tuple[float, float]] = ()) -> Iterator[Majority]:
-    """Yield the parts of the majority's interval outside the `idle` intervals and the periods of `_hindrances`."""
-    breaks = [(period.since_s, period.until_s) for period in _hindrances(majority, evidence)]
-    since_s = majority.since_s
-    for began_s, ended_s in sorted([*breaks, *idle, (math.inf, math.inf)]):
-        until_s = min(began_s, majority.until_s)
-        if since_s < until_s:
-            yield majority._replace(since_s=since_s, until_s=until_s)
+def _unhindered(majority: Majority, evidence: Evidence, idle: Iterable[Interval] = ()) -> Iterator[Majority]:
+    """Yield the parts of the majority's interval in which no fault delayed responses and clients were not `idle`."""
+    for since_s, until_s in gaps_between([*_hindrances(majority, evidence), *idle], majority.since_s, majority.until_s):
+        yield Majority(since_s, until_s, majority.nodes)
+
+
+def gaps_between(intervals: Iterable[Interval], since_s: float, until_s: float = math.inf) -> Iterator[Interval]:
+    """Yield the parts of the time from `since_s` to `until_s` that none of the `intervals` covers."""
+    for began_s, ended_s in sorted([*intervals, (until_s, math.inf)]):
+        if since_s < began_s:
+            yield since_s, began_s
         since_s = max(since_s, ended_s)
 
 
-def _idle_intervals(evidence: Evidence) -> list[tuple[float, float]]:
+def _idle_intervals(evidence: Evidence) -> list[Interval]:
     """Return the intervals in which no client kept sending."""
     max_pause_s = max(MAX_RETRY_DELAY_S, IDLE_SHARE * evidence.settings.deadline_s)
     stalls = list(evidence.records(BenchStalled))
-    idle = []
-    busy_until_s = -math.inf
-    for invoked_s, completed_s in sorted((op.invoked_s, op.completed_s) for op in evidence.history):
-        if invoked_s > busy_until_s and awake_between(stalls, busy_until_s, invoked_s) > max_pause_s:
-            idle.append((busy_until_s, invoked_s))
-        busy_until_s = max(busy_until_s, completed_s)
-    return [*idle, (busy_until_s, math.inf)]
+    pauses = gaps_between([(op.invoked_s, op.completed_s) for op in evidence.history], -math.inf)
+    return [pause for pause in pauses if awake_between(stalls, *pause) > max_pause_s]
 
 
 def _find_unserved(majority: Majority, kind: Access, shard_key: str, evidence: Evidence) -> Iterator[Outage | None]:

@@ -8,13 +8,8 @@ import math
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
-from bench.checkers.liveness import (
-    SPLIT_VIEWS,
-    first_unwaived,
-    healed_s,
-    reaches_stalled_recovery,
-    recovery_deadline_s,
-)
+from bench.checkers import liveness
+from bench.checkers.liveness import Interval, first_unwaived, gaps_between, healed_s, recovery_deadline_s
 from bench.checkers.symptoms import Outage
 from bench.core.analysis import views
 from bench.core.analysis.backoff import backoff_periods
@@ -62,19 +57,15 @@ def _undecided(evidence: Evidence) -> list[CheckResult]:
     return [CheckResult(CHECK, Verdict.SKIPPED, reason)] if lasting else []
 
 
-def calm_periods(
-    evidence: Evidence, since_s: float, also_busy: Iterable[tuple[float, float]]
-) -> Iterator[tuple[float, float]]:
+def calm_periods(evidence: Evidence, since_s: float, also_busy: Iterable[Interval]) -> Iterator[Interval]:
     """Yield the intervals without faults, restarts or `also_busy` that are longer than the recovery deadline."""
     faults = with_permanent_strands(cluster_fault_periods(evidence))
     periods = (*faults, *backoff_periods(evidence.timeline), *stall_periods(evidence))
     busy = [(period.since_s, period.until_s + period.delay_s) for period in periods]
     busy += [(period.since_s, period.until_s + evidence.restart_s) for period in down_periods(evidence)]
-    busy += also_busy
-    for began_s, ended_s in sorted([*busy, (evidence.end_s, math.inf)]):
-        if began_s - since_s > recovery_deadline_s(evidence.settings):
-            yield since_s, began_s
-        since_s = max(since_s, ended_s)
+    for began_s, ended_s in gaps_between([*busy, *also_busy], since_s, evidence.end_s):
+        if ended_s - began_s > recovery_deadline_s(evidence.settings):
+            yield began_s, ended_s
 
 
 def _outages(evidence: Evidence, ready: Ready, calm_since_s: float, calm_until_s: float) -> Iterator[Outage]:
@@ -85,7 +76,7 @@ def _outages(evidence: Evidence, ready: Ready, calm_since_s: float, calm_until_s
         since_s = max(split_s, calm_since_s)
         until_s = min(agreed_s, calm_until_s)
         due_s = since_s + recovery_deadline_s(evidence.settings)
-        if until_s < due_s or reaches_stalled_recovery(evidence, since_s, until_s):
+        if until_s < due_s or liveness.reaches_stalled_recovery(evidence, since_s, until_s):
             continue
         if ready.has_workload and not _has_written(evidence, since_s, (since_s + due_s) / 2):
             continue  # An idle cluster need not make progress, and one that refuses writes fails another check.
@@ -94,10 +85,10 @@ def _outages(evidence: Evidence, ready: Ready, calm_since_s: float, calm_until_s
         reason = f"without a fault, the views differed for {until_s - since_s:.1f} s: {views.summary(found)}"
         nodes = tuple(dict.fromkeys(node for disagreement in found for node in disagreement.nodes))
         result = CheckResult(CHECK, Verdict.OUTAGE, reason, due_s, views.describe_disagreements(known, members))
-        yield Outage(replace(result, nodes=nodes, since_s=since_s, signature=SPLIT_VIEWS), agreed_s - since_s)
+        yield Outage(replace(result, nodes=nodes, since_s=since_s, signature=liveness.SPLIT_VIEWS), agreed_s - since_s)
 
 
-def _splits(polls: Sequence[ViewsPolled], members: Sequence[str]) -> Iterator[tuple[float, float]]:
+def _splits(polls: Sequence[ViewsPolled], members: Sequence[str]) -> Iterator[Interval]:
     """Yield the intervals in which the members' polled views disagreed. The last interval may end at infinity."""
     split_s = None
     for polled in polls:
