@@ -16,7 +16,7 @@ Liveness (OUTAGE) and crashes (CRASH):
 * `operators`: leadership transfers and membership changes succeed in an idle, healthy cluster.
 * `followers`: whether a follower refuses a request by design.
 * `crashes`, `logs`: no node exits by itself, hangs during shutdown, or logs a panic.
-* `symptoms`, `waivers`: crashes and outages as data, and the *waivers*, which are the reasons to tolerate them.
+* `waivers`: the reasons to tolerate a crash or an outage, such as an injected disk error.
 
 Confidence in a verdict:
 

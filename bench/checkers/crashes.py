@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from bench.checkers.logs import BUG_LINES, MAX_LAST_LINES, PROGRAMMING_ERROR, error_pattern, message_of
 from bench.checkers.notes import aftermath_s, with_suggestion
-from bench.checkers.symptoms import (
+from bench.checkers.waivers import (
     SHELL_OFFSET,
     SIGNALS,
     CrashEvent,
@@ -16,8 +16,8 @@ from bench.checkers.symptoms import (
     exit_status,
     has_served,
     recent_fault_kinds,
+    waive,
 )
-from bench.checkers.waivers import waive
 from bench.core.analysis.periods import process_start_s
 from bench.core.capabilities import NOT_LIVE
 from bench.core.evidence import Evidence

@@ -21,9 +21,8 @@ from bench.checkers.availability import MAX_RETRY_DELAY_S, gaps_of
 from bench.checkers.followers import leaders_between
 from bench.checkers.majorities import ROUND_TRIPS, Majority, majorities, small_latencies
 from bench.checkers.notes import causes_since_s, recent_faults, with_suggestion
-from bench.checkers.symptoms import Outage
 from bench.checkers.traces.leaderships import leaderships
-from bench.checkers.waivers import waive
+from bench.checkers.waivers import Outage, waive
 from bench.core.analysis.backoff import backoff_periods
 from bench.core.analysis.periods import Period, awake_between, cluster_fault_periods, down_periods, fault_periods
 from bench.core.analysis.views import have_ignored_partition

@@ -9,8 +9,8 @@ import math
 from collections.abc import Iterator, Sequence
 
 from bench.checkers.liveness import first_unwaived, recovery_deadline_s
-from bench.checkers.symptoms import Outage
 from bench.checkers.views import calm_periods
+from bench.checkers.waivers import Outage
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Join, Leave, Operation, Transfer
 from bench.core.timeline import RoundEnded, Status

@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from bench.checkers import liveness
 from bench.checkers.liveness import Interval, first_unwaived, gaps_between, healed_s, recovery_deadline_s
-from bench.checkers.symptoms import Outage
+from bench.checkers.waivers import Outage
 from bench.core.analysis import views
 from bench.core.analysis.backoff import backoff_periods
 from bench.core.analysis.membership import Membership

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from bench.checkers.logs import CAUSE, LogPatterns, readable
-from bench.checkers.symptoms import LATE_LINES_S
+from bench.checkers.waivers import LATE_LINES_S
 from bench.core.evidence import Evidence, LogLine
 from bench.core.text.phrases import without_middle
 from bench.core.timeline import Started

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from bench.checkers.linearizability.calls import violation
 from bench.checkers.liveness import first_unwaived, healed_s, settling_s
-from bench.checkers.symptoms import Outage
+from bench.checkers.waivers import Outage
 from bench.core.analysis.backoff import backoff_end_s
 from bench.core.analysis.membership import Membership, MemberState
 from bench.core.analysis.periods import after_awake, cluster_fault_periods

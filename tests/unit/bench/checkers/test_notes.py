@@ -10,8 +10,8 @@ import pytest
 from bench.checkers.fault_coverage import no_bench_failure
 from bench.checkers.liveness import first_unwaived
 from bench.checkers.notes import HOLD_NOTE, with_notes
-from bench.checkers.symptoms import Outage
 from bench.checkers.traces.elections import one_leader_at_a_time
+from bench.checkers.waivers import Outage
 from bench.cluster.cluster import Cluster
 from bench.core.case import PlannedRound
 from bench.core.errors import ViolationError, WaitTimeoutError
