@@ -13,7 +13,7 @@ import itertools
 import math
 import re
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -189,19 +189,13 @@ def _awake_s(majority: Majority, evidence: Evidence) -> float:
 def _grouped(outages: Sequence[Outage], evidence: Evidence) -> Iterable[list[Outage]]:
     """Group the outages by kind, except those of a stalled recovery phase. Those within one deadline share a group."""
     # `service_recovers` reports the outages of a stalled recovery phase, and also says what ended them.
-    unreported = [outage for outage in outages if not _is_in_stalled_recovery(outage, evidence)]
+    unreported = [outage for outage in outages if not reaches_stalled_recovery(evidence, outage.due_s, outage.due_s)]
     deadline_s = evidence.settings.deadline_s
     groups: dict[str, list[Outage]] = defaultdict(list)
     for outage in unreported:
-        since_s = outage.result.since_s or 0
-        first = next(other for other in unreported if abs((other.result.since_s or 0) - since_s) < deadline_s)
+        first = next(other for other in unreported if abs(other.since_s - outage.since_s) < deadline_s)
         groups[first.result.rule].append(outage)
     return groups.values()
-
-
-def _is_in_stalled_recovery(outage: Outage, evidence: Evidence) -> bool:
-    at_s = outage.result.at_s or 0
-    return reaches_stalled_recovery(evidence, at_s, at_s)
 
 
 def reaches_stalled_recovery(evidence: Evidence, since_s: float, until_s: float) -> bool:
@@ -284,10 +278,7 @@ def _outage_of_recovery(ended: RecoveryFinished, stall: Stall, evidence: Evidenc
     signature = SPLIT_VIEWS if stall.is_about_views else FailureSignature("no recovery")
     result = CheckResult(RECOVERY, Verdict.OUTAGE, f"{phrase}: {stall.reason}", stall.at_s, stall.details, rule=kind)
     result = replace(result, nodes=stall.nodes, since_s=ended.since_s, signature=signature)
-    if kind == "late":
-        return Outage(result, lasted_s, outcome=ended.outcome)
-    given_up_s = ended.at_s if ended.outcome is StallOutcome.RESTART_DID_NOT_HELP else 0.0
-    return Outage(result, math.inf, given_up_s, ended.outcome)
+    return Outage(result, lasted_s if kind == "late" else math.inf, ended)
 
 
 def first_unwaived(outages: Iterable[Outage], evidence: Evidence, otherwise: CheckResult) -> CheckResult:
@@ -298,10 +289,9 @@ def first_unwaived(outages: Iterable[Outage], evidence: Evidence, otherwise: Che
         if waiver := waive(outage, evidence):
             waived.append(waiver)
         else:
-            unwaived.append(_explained(outage, evidence))
-    first = unwaived[0] if unwaived else otherwise
-    starts_s = [result.since_s or 0 for result in unwaived]
-    later_s = sorted({round(since_s) for since_s in starts_s if since_s > (first.at_s or 0)})
+            unwaived.append(outage)
+    first = _explained(unwaived[0], evidence) if unwaived else otherwise
+    later_s = sorted({round(outage.since_s) for outage in unwaived if outage.since_s > unwaived[0].due_s})
     notes = first.notes
     if later_s:
         notes = (f"further outages began at {', '.join(map(str, later_s))} s", *notes)
@@ -310,37 +300,35 @@ def first_unwaived(outages: Iterable[Outage], evidence: Evidence, otherwise: Che
 
 def _likely_causes(outage: Outage, evidence: Evidence) -> list[Period]:
     """Return the recent faults that a system config's `expected` can name, the outage's likeliest cause first."""
-    since_s, due_s = outage.interval
     small = small_latencies(evidence)
     earliest_s = causes_since_s(outage.result, evidence)
     # Rounds isolate or kill other nodes to test one node, so prefer the stalled node's own fault, even if it ended.
-    of_stalled_nodes = recent_faults(evidence, outage.result.nodes, since_s, due_s)
+    of_stalled_nodes = recent_faults(evidence, outage.result.nodes, outage.since_s, outage.due_s)
     own = [period for period in of_stalled_nodes if period.kind not in ("cut", "kill") and period.until_s >= earliest_s]
 
     def unlikeliness(period: Period) -> tuple[bool, ...]:
         is_minor = period in small or period.is_instant
-        was_over = period.until_s < due_s
+        was_over = period.until_s < outage.due_s
         return is_minor, period not in own, was_over, period.kind == "cut"
 
-    of_all_nodes = recent_faults(evidence, (), since_s, due_s)
+    of_all_nodes = recent_faults(evidence, (), outage.since_s, outage.due_s)
     return sorted((period for period in of_all_nodes if period.kind not in NOT_LIVE), key=unlikeliness)
 
 
 def _explained(outage: Outage, evidence: Evidence) -> CheckResult:
     """Return the outage's result with the nodes' responses and, where safe, advice on declaring it `expected`."""
-    since_s, due_s = outage.interval
     causes = _likely_causes(outage, evidence)
-    details = (*outage.result.details, *_responses(evidence, outage.result.nodes, since_s, due_s))
+    details = (*outage.result.details, *_responses(outage, evidence))
     result = replace(outage.result, details=details)
-    ended_s = since_s + outage.lasted_s
-    if math.isinf(ended_s) or _needed_restart(since_s, ended_s, evidence):
+    ended_s = outage.since_s + outage.lasted_s
+    if math.isinf(ended_s) or _needed_restart(outage.since_s, ended_s, evidence):
         return result  # An entry for an outage without an end would hide real bugs.
-    if healed := [cause for cause in causes if due_s <= cause.until_s <= ended_s]:
+    if healed := [cause for cause in causes if outage.due_s <= cause.until_s <= ended_s]:
         causes = healed  # A larger timeout scale would only wait for the heal.
         result = replace(result, notes=("it ended only after a fault was healed",))
         if not isinstance(healed[0].fault, SlowDisk):  # Many systems wait for a disk by design.
             return result  # The cluster may never have recovered, and a limit would only be the length of that fault.
-    elif any(due_s < period.since_s < ended_s for period in fault_periods(evidence.timeline)):
+    elif any(outage.due_s < period.since_s < ended_s for period in fault_periods(evidence.timeline)):
         result = replace(result, notes=("it ended only after a further fault had begun",))
     else:
         advice = "the outage ended by itself; raise --timeout-scale only if the system is meant to be that slow"
@@ -355,19 +343,19 @@ def _needed_restart(since_s: float, ended_s: float, evidence: Evidence) -> bool:
     return any(ended.outcome is StallOutcome.SERVED_AFTER_RESTART for ended in during)
 
 
-def _responses(evidence: Evidence, first: Collection[str], since_s: float, until_s: float) -> Iterator[str]:
-    """Yield report lines with each node's last role, and its most common responses to the requests of the interval.
+def _responses(outage: Outage, evidence: Evidence) -> Iterator[str]:
+    """Yield report lines with each node's last role, and its most common responses during the outage.
 
-    The nodes of `first` come first, because a terminal shows only a few lines.
+    The outage's nodes come first, because a terminal shows only a few lines.
     """
     counts: dict[str, Counter[str]] = defaultdict(Counter)
     for op in evidence.history:
-        if since_s <= op.invoked_s <= until_s:
+        if outage.since_s <= op.invoked_s <= outage.due_s:
             error = ": ".join(filter(None, (op.reason, op.response.message)))
             outcome = "ok" if op.is_final else DURATION.sub("", error)
             counts[op.node][f"{op.request.function}: {outcome}"] += 1
-    last_statuses = {status.node: status for status in evidence.records(Status) if status.at_s <= until_s}
-    for node in sorted(counts, key=lambda node: (node not in first, node)):
+    last_statuses = {status.node: status for status in evidence.records(Status) if status.at_s <= outage.due_s}
+    for node in sorted(counts, key=lambda node: (node not in outage.result.nodes, node)):
         status = last_statuses.get(node)
         if status is None or status.role == "Unknown":
             yield f"requests to {node} meanwhile"

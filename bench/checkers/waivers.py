@@ -20,6 +20,7 @@ from bench.core.timeline import (
     Exit,
     Logged,
     PortTaken,
+    RecoveryFinished,
     RequestEffect,
     ShutDown,
     StallOutcome,
@@ -73,15 +74,17 @@ class Outage(NamedTuple):
     result: CheckResult
     lasted_s: float
     """Infinite if it did not end by itself."""
-    given_up_s: float = 0.0
-    """The time at which the recovery phase finished, if the outage outlasted a restart of all nodes."""
-    outcome: StallOutcome | None = None
-    """The outcome of the recovery phase's attempts to end it."""
+    recovery: RecoveryFinished | None = None
+    """The recovery phase that stalled on this outage, if any."""
 
     @property
-    def interval(self) -> tuple[float, float]:
-        """The time at which the outage began, and the time at which its deadline expired."""
-        return self.result.since_s or 0.0, self.result.at_s or 0.0
+    def since_s(self) -> float:
+        return self.result.since_s or 0.0
+
+    @property
+    def due_s(self) -> float:
+        """The time at which the deadline expired."""
+        return self.result.at_s or 0.0
 
 
 Symptom = CrashEvent | Outage | KeyState
@@ -170,7 +173,7 @@ def _damaged_files(crash: CrashEvent, evidence: Evidence) -> str:
 
 def _damaged_node(outage: Outage, evidence: Evidence) -> str:
     """Return the names of the nodes with damaged files if the outage ended once they were killed, or else ""."""
-    if outage.outcome is not StallOutcome.SERVED_WITHOUT_DAMAGED_NODES:
+    if outage.recovery is None or outage.recovery.outcome is not StallOutcome.SERVED_WITHOUT_DAMAGED_NODES:
         return ""
     return ", ".join(sorted(Membership.of(evidence).damaged))
 
@@ -291,15 +294,16 @@ def _has_logged(entry: Expected, exited: Exit, evidence: Evidence) -> bool:
 
 
 def _declared_outage(outage: Outage, evidence: Evidence) -> str:
-    kinds = [period.kind for period in recent_faults(evidence, (), *outage.interval)]
+    kinds = [period.kind for period in recent_faults(evidence, (), outage.since_s, outage.due_s)]
+    recovery = outage.recovery
     for entry in evidence.expected:
         if entry.outage != "any" and outage.lasted_s > (entry.outage or 0):
             continue
         if entry.fault and entry.fault not in kinds:
             continue
-        interval = outage.interval
-        if entry.until == "restart" and outage.given_up_s:  # The restart has voided the earlier lines.
-            interval = (outage.given_up_s, outage.given_up_s)
+        interval = (outage.since_s, outage.due_s)
+        if entry.until == "restart" and recovery and recovery.outcome is StallOutcome.RESTART_DID_NOT_HELP:
+            interval = (recovery.at_s, recovery.at_s)  # The restart has voided the earlier lines.
         if is_announced(entry, evidence, outage.result.nodes, *interval):
             return str(entry)
     return ""
