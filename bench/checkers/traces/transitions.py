@@ -3,10 +3,10 @@
 It checks every transition, so it finds a node's first wrong step even before clients can see a violation.
 """
 
-import math
+import heapq
+import itertools
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
-from operator import itemgetter
 from typing import NamedTuple
 
 from bench.checkers.traces.rules import RULES, Rule
@@ -23,6 +23,7 @@ ROUNDING_S = 1e-6
 """Tolerance for comparing times: a simulated node can restart with the same timestamp as its stop."""
 MAX_CONTEXT = 6
 """A violation shows up to this many records from the node, and as many from the other nodes."""
+FREQUENT_EVENTS = ("lease", "applied")
 RELATED: Mapping[str, tuple[str, tuple[str, ...]]] = {
     "start": ("term", ("start", "role")),
     "term": ("term", ("vote", "role")),
@@ -45,17 +46,7 @@ COMPARED_INDEXES: Mapping[str, Callable[[TracedNode, TraceRecord], tuple[int, ..
     "follower_commit_trails_leader": lambda _, record: (record["commit_index"] - 1,),
 }
 """Extra log indexes to report with a violation, by rule."""
-
-
-class TimedRecord(NamedTuple):
-    """A record with the earliest time at which it can have been written.
-
-    `at_s` can be later than the record's timestamp, because a node backdates a lease expiry that it detects late.
-    """
-
-    at_s: float
-    node: str
-    record: TraceRecord
+MergedTrace = list[tuple[str, TraceRecord]]
 
 
 class RuleViolation(NamedTuple):
@@ -98,15 +89,15 @@ def traces_follow_raft(evidence: Evidence) -> CheckResult:
     for node, trace in evidence.traces.items():
         if trace and trace[0]["event"] != "start":
             return CheckResult(CHECK, Verdict.ERROR, f"the trace of {node} does not begin with its start")
-    records = in_order(evidence.traces)
+    records = _merged(evidence.traces)
     fresh_starts = set(map(id, _starts_after_data_loss(evidence)))
     checker = TraceChecker(_last_record_times(evidence))
-    for position, (_, node, record) in enumerate(records):
+    for position, (node, record) in enumerate(records):
         if id(record) in fresh_starts:
             checker.lose_disk(node)
         if violation := checker.check(node, record):
             return result_of(violation, tuple(_details(records, position)))
-    if not any(record.get("role") == LEADER for _, _, record in records):
+    if not any(record.get("role") == LEADER for _, record in records):
         return CheckResult(CHECK, Verdict.UNKNOWN, "no trace shows a leader, so little was checked")
     traced_nodes = [node for node, trace in evidence.traces.items() if trace]
     nodes = counted(len(traced_nodes), "node")
@@ -128,16 +119,11 @@ def result_of(violation: RuleViolation, details: tuple[str, ...]) -> CheckResult
     return replace(result, nodes=(node, *electors), terms=terms, indexes=indexes)
 
 
-def in_order(traces: Mapping[str, tuple[TraceRecord, ...]]) -> list[TimedRecord]:
-    """Merge the traces in the order of the nodes' shared clock."""
-    records = []
-    for node, trace in traces.items():
-        at_s = -math.inf
-        for record in trace:
-            at_s = max(at_s, record["at_s"])
-            records.append(TimedRecord(at_s, node, record))
-    # The sort is stable, so each node's records keep their order.
-    return sorted(records, key=itemgetter(0))
+def _merged(traces: Mapping[str, tuple[TraceRecord, ...]]) -> MergedTrace:
+    """Return (node, record) for all traces, in the order of the nodes' shared clock."""
+    labelled = [zip(itertools.repeat(node), trace) for node, trace in traces.items()]
+    # Unlike a sort, a merge keeps each node's order. A node backdates a lease expiry that it detects late.
+    return list(heapq.merge(*labelled, key=lambda pair: pair[1]["at_s"]))
 
 
 def _starts_after_data_loss(evidence: Evidence) -> Iterator[TraceRecord]:
@@ -159,24 +145,17 @@ def _last_record_times(evidence: Evidence) -> Mapping[str, float]:
     return {node: trace[-1]["at_s"] for node, trace in evidence.traces.items() if trace}
 
 
-# Formatting
-
-
-def _details(records: list[TimedRecord], position: int) -> Iterator[str]:
+def _details(records: MergedTrace, position: int) -> Iterator[str]:
     """Yield report lines for the illegal `records[position]`: its node's last records, itself, and related ones."""
-    before = records[:position]
-    _, node, record = records[position]
-    own = [timed for timed in before if timed.node == node and timed.record["event"] not in ("lease", "applied")]
-    others = [timed for timed in records if timed.node != node and _is_related(timed.record, record)]
-    yield from (f"before: {_line(timed)}" for timed in own[-MAX_CONTEXT:])
-    yield f"not allowed: {_line(records[position])}"
-    yield from (f"others: {_line(timed)}" for timed in others[:MAX_CONTEXT])
+    node, illegal = records[position]
+    own = [record for name, record in records[:position] if name == node and record["event"] not in FREQUENT_EVENTS]
+    yield from (f"before: {_line(node, record)}" for record in own[-MAX_CONTEXT:])
+    yield f"not allowed: {_line(node, illegal)}"
+    field, events = RELATED.get(illegal["event"], ("", ()))
+    others = [(name, record) for name, record in records if name != node and record["event"] in events]
+    related = [f"others: {_line(name, record)}" for name, record in others if record.get(field) == illegal[field]]
+    yield from related[:MAX_CONTEXT]
 
 
-def _is_related(other: TraceRecord, record: TraceRecord) -> bool:
-    field, events = RELATED.get(record["event"], ("", ()))
-    return other["event"] in events and bool(other.get(field) == record[field])
-
-
-def _line(timed: TimedRecord) -> str:
-    return f"{timed.record['at_s']:.4f} {timed.node} {raw(timed.record)}"
+def _line(node: str, record: TraceRecord) -> str:
+    return f"{record['at_s']:.4f} {node} {raw(record)}"
