@@ -7,13 +7,13 @@ Some systems do not always report their term. Unknown terms are not compared.
 """
 
 import itertools
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
 import msgspec
 
 from bench.checkers.traces.clocks import drift_bounded_until_s
-from bench.checkers.traces.leaderships import reported_leaderships
 from bench.core.evidence import Evidence
 from bench.core.operations import Join
 from bench.core.timeline import FaultBegan, Record, Started, StateDigest, Status
@@ -149,13 +149,15 @@ def _one_leader_at_a_time(evidence: Evidence) -> Iterator[CheckResult]:
     if evidence.guarantees.get("leaders") != "one-at-a-time":
         return
     until_s = drift_bounded_until_s(evidence)
-    statuses = [record for record in evidence.records(Status) if record.at_s < until_s]
+    reports = [record for record in evidence.records(Status) if record.role == "Leader" and record.at_s < until_s]
+    leaderships: dict[tuple[str, int | None], list[Status]] = defaultdict(list)
     # Without a term, a node that led twice looks as if it had led all the time in between.
-    leaderships = list(reported_leaderships(_with_a_term(statuses)))
-    for record in statuses:
-        if record.role != "Leader":
-            continue
-        for other in leaderships:
-            if other.node != record.node and other.since_s <= record.since_s and record.at_s <= other.until_s:
-                reason = f"{record.node} reported being leader{in_term(record.term)}, while {other.node} led"
-                yield _violation(f"{reason}{in_term(other.term)}", record, other.node).named(Anomaly.TWO_LEADERS)
+    for record in _with_a_term(reports):
+        leaderships[record.node, record.term].append(record)
+    for record in reports:
+        for (node, term), polls in leaderships.items():
+            led_since_s = polls[0].at_s
+            led_until_s = max(led_since_s, polls[-1].since_s)
+            if node != record.node and led_since_s <= record.since_s and record.at_s <= led_until_s:
+                reason = f"{record.node} reported being leader{in_term(record.term)}, while {node} led{in_term(term)}"
+                yield _violation(reason, record, node).named(Anomaly.TWO_LEADERS)

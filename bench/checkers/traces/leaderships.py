@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from bench.core.evidence import Evidence, TraceRecord
-from bench.core.timeline import Killed, Status
+from bench.core.timeline import Killed
 
 
 @dataclass(frozen=True, order=True)
@@ -39,17 +39,6 @@ def leaderships(evidence: Evidence) -> Iterator[Leadership]:
             killed_s = (at_s for at_s in kills if at_s >= start["at_s"])
             until_s = min(ended_s, leased_s, *killed_s)
             yield Leadership(began_s, until_s, node, start["term"])
-
-
-def reported_leaderships(statuses: Iterable[Status]) -> Iterator[Leadership]:
-    """Yield the leaderships in polled statuses, each from a node's first to its last report as leader of a term."""
-    periods: dict[tuple[str, int], Leadership] = {}
-    for status in statuses:
-        if status.role == "Leader":
-            key = status.node, status.term or 0
-            since_s = periods[key].since_s if key in periods else status.at_s
-            periods[key] = Leadership(since_s, max(since_s, status.since_s), *key)
-    yield from periods.values()
 
 
 def _leadership_records(trace: Iterable[TraceRecord]) -> Iterator[tuple[TraceRecord, list[TraceRecord], float]]:
