@@ -8,7 +8,7 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from bench.checkers import availability, client_errors, crashes, fault_coverage, liveness, operators, statuses, views
-from bench.checkers.traces import elections, transitions
+from bench.checkers.traces import leaderships, transitions
 from bench.cluster.recovery import checklist
 from bench.core.evidence import Evidence
 from bench.core.verdict import Check, CheckResult, Visibility
@@ -38,7 +38,7 @@ def table(of_workload: Iterable[Check], of_test: Iterable[Check]) -> list[CheckR
     """Return the built-in checks together with the workload's and the test's checks, in reporting order."""
     return [
         CheckRow(crashes.no_node_crashes),
-        CheckRow(elections.one_leader_at_a_time, visibility=Visibility.TRACES),
+        CheckRow(leaderships.one_leader_at_a_time, visibility=Visibility.TRACES),
         CheckRow(transitions.traces_follow_raft, visibility=Visibility.TRACES),
         *map(CheckRow, of_workload),
         CheckRow(statuses.statuses_are_consistent),

@@ -6,8 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from bench.api import CheckResult, Evidence, Verdict
 from bench.checkers.traces.clocks import drift_bounded_until_s
-from bench.checkers.traces.elections import passed_within_drift
-from bench.checkers.traces.leaderships import leaderships
+from bench.checkers.traces.leaderships import leaderships, passed_within_drift
 from bench.core.evidence import TraceRecord
 from faults.phrases import counted
 

@@ -10,7 +10,7 @@ import pytest
 from bench.checkers.fault_coverage import no_bench_failure
 from bench.checkers.liveness import first_unwaived
 from bench.checkers.notes import HOLD_NOTE, with_notes
-from bench.checkers.traces.elections import one_leader_at_a_time
+from bench.checkers.traces.leaderships import one_leader_at_a_time
 from bench.checkers.waivers import Outage
 from bench.cluster.cluster import Cluster
 from bench.core.case import PlannedRound

@@ -7,7 +7,7 @@ import pytest
 
 from bench.checkers.fault_coverage import faults_hit, some_fault_hit
 from bench.checkers.traces.clocks import MAX_RATIO, drift_bounded_until_s, drift_is_bounded
-from bench.checkers.traces.elections import one_leader_at_a_time
+from bench.checkers.traces.leaderships import one_leader_at_a_time
 from bench.core.case import NodeSettings, Settings
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Operation, Outcome, Request, Response, WriteAttempt
