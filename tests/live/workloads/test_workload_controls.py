@@ -12,7 +12,7 @@ from bench.core.verdict import Verdict
 from bench.core.workload import Rate
 from bench.report.terminal import explain
 from bench.runs.runner import Run
-from bench.workloads.log.requests import Append
+from bench.workloads.log import Append
 from bench.workloads.queue import Enqueue, Take
 from tests.live.client_only import describe
 from tests.live.clusters import TOYS

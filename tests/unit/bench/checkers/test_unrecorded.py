@@ -14,8 +14,7 @@ from bench.runs.checking import check_all
 from bench.workloads.eventual import EVENTUAL
 from bench.workloads.key_value import CLIENTS
 from bench.workloads.key_value.requests import Cas, Delete, Freshness, Get, GetAll, Put
-from bench.workloads.log import LOG_WORKLOAD
-from bench.workloads.log.requests import Append, Read
+from bench.workloads.log import LOG_WORKLOAD, Append, Read
 from tests.plans import plan
 from tests.unit.bench.operations import as_evidence
 from tests.unit.bench.workloads.key_value.histories import MISMATCH, at, done, linearizable_read, stale_read

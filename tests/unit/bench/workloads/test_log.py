@@ -13,9 +13,7 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Request, Response
 from bench.core.verdict import CheckResult, Verdict, combined, first_violation
 from bench.core.workload import ClientState
-from bench.workloads.log import LOG_WORKLOAD
-from bench.workloads.log.final_pass import acknowledged_entries_survive, next_page
-from bench.workloads.log.requests import Append, Read
+from bench.workloads.log import LOG_WORKLOAD, Append, Read, acknowledged_entries_survive, next_page
 
 Step = tuple[str, Request, Response]
 NODES = ("n1", "n2", "n3")
