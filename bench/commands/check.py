@@ -29,10 +29,12 @@ from bench.runs.history_file import check_calls
 from bench.runs.manifest import RunKind, code_digest
 from bench.runs.store import RunState, StoredRun
 from bench.systems.spec import SystemSpec
-from bench.workloads import default_workload, transactions
+from bench.workloads import default_workload
 from bench.workloads.jepsen import key_value as history_formats
 from bench.workloads.jepsen.events import NO_RW_REGISTER
+from bench.workloads.jepsen.transactions import check_history
 from bench.workloads.key_value.linearizability import MODELS, calls_of
+from bench.workloads.transactions.checker import LEVELS
 from faults.errors import UserError, require_known
 
 T = TypeVar("T")
@@ -57,7 +59,7 @@ def _default_run(name: str) -> str:
 @system_option
 @click.option("--model", help=f"The model for a FILE: {MODEL_NAMES} or FILE.py::NAME. The default is kv.")
 @click.option("--initial", metavar="VALUE", help="The initial value of each register, in EDN. The default is nil.")
-@click.option("--isolation", metavar="LEVEL", help=f"The level for {LIST_APPEND}: {', '.join(transactions.LEVELS)}.")
+@click.option("--isolation", metavar="LEVEL", help=f"The level for {LIST_APPEND}: {', '.join(LEVELS)}.")
 @click.option("--for", "limit_ms", type=GoDuration(), default="1m", show_default=True, help="Time limit for a FILE.")
 @click.option("--to", type=click.Choice(list(history_formats.WRITERS)), help="Only print the history in this format.")
 @name_option
@@ -88,7 +90,7 @@ def check_command(
     if model != register.name:
         refuse("is for --model register; pass that too, or leave it out", "--initial")
     if (model == LIST_APPEND) != (isolation is not None):
-        levels = ", ".join(transactions.LEVELS)
+        levels = ", ".join(LEVELS)
         raise UserError(f"--model {LIST_APPEND} and --isolation need each other; pass both, with one of {levels}")
     if is_file or to:
         refuse("is for checking a stored run; leave it out", "--system")
@@ -168,8 +170,8 @@ def _check_history(file: str, model: Model, seconds: float) -> Verdict:
 
 
 def _check_transactions(file: str, isolation: str) -> Verdict:
-    require_known("isolation level", isolation, transactions.LEVELS)
-    result = _parse_file(file, lambda text: transactions.check_history(text, isolation))
+    require_known("isolation level", isolation, LEVELS)
+    result = _parse_file(file, lambda text: check_history(text, isolation))
     details = (line for anomaly in result.anomalies for line in anomaly.lines())
     return _print_result(result.verdict, result.reason, details)
 

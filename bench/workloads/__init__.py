@@ -25,7 +25,7 @@ from bench.workloads.key_value import KEY_VALUE
 from bench.workloads.key_value.generators import shortened
 from bench.workloads.log import LOG_WORKLOAD
 from bench.workloads.queue import QUEUE, TWO_STEP_QUEUE
-from bench.workloads.transactions import TRANSACTIONS
+from bench.workloads.transactions.workload import TRANSACTIONS
 from faults.errors import UserError, require_known
 
 WORKLOADS: dict[str, Workload] = {

@@ -1,4 +1,4 @@
-"""Jepsen's list-append histories as transactions."""
+"""The check of a list-append history from Jepsen or from a stored run."""
 
 import math
 from collections.abc import Iterable, Iterator, Mapping
@@ -6,13 +6,33 @@ from typing import Any
 
 import msgspec
 
+from bench.core.history import parse_lines
 from bench.core.operations import Outcome
 from bench.workloads.jepsen.events import JepsenEvent, client_events, pairs, parse, plain
-from bench.workloads.transactions.checker import MicroAppend, MicroOperations, Transaction
+from bench.workloads.transactions.checker import (
+    IsolationResult,
+    MicroAppend,
+    MicroOperations,
+    Transaction,
+    check_transactions,
+)
+from bench.workloads.transactions.workload import TRANSACTIONS, transactions_in
 from faults.errors import error_at_line
 
 OUTCOMES = {"ok": Outcome.OK, "fail": Outcome.FAILED, "info": Outcome.UNKNOWN}
 _DECODER = msgspec.json.Decoder(list[JepsenEvent[MicroOperations]])
+
+
+def check_history(history: str | Iterable[Mapping[str, Any]], isolation: str) -> IsolationResult:
+    """Check a list-append history at an isolation level. Raises UserError for a malformed history or level.
+
+    The history is the text of Jepsen's EDN or JSON, or its operations in order, which then count as one line each:
+    ``{"process": 0, "type": "ok", "value": [["append", "x", 2], ["r", "x", [1, 2]]]}``.
+    """
+    if isinstance(history, str) and history.startswith('{"event":'):  # The history.jsonl of a run.
+        stored = parse_lines(history.encode().splitlines(), TRANSACTIONS.request_types)
+        return check_transactions(transactions_in(stored), isolation)
+    return check_transactions(transactions_of(history), isolation)
 
 
 def transactions_of(history: str | Iterable[Mapping[str, Any]]) -> Iterator[Transaction]:

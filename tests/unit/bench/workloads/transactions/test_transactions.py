@@ -18,9 +18,14 @@ from bench.core.history import History
 from bench.core.operations import Invoke, Operation, Outcome, Response
 from bench.core.verdict import Verdict
 from bench.workloads import parse_history
-from bench.workloads.transactions import LEVELS, TRANSACTIONS, check_history
-from bench.workloads.transactions.checker import MicroAppend, MicroRead
-from bench.workloads.transactions.workload import Transact, committed_appends_survive, transactions_are_isolated
+from bench.workloads.jepsen.transactions import check_history
+from bench.workloads.transactions.checker import LEVELS, MicroAppend, MicroRead
+from bench.workloads.transactions.workload import (
+    TRANSACTIONS,
+    Transact,
+    committed_appends_survive,
+    transactions_are_isolated,
+)
 
 CHAIN = ("read-uncommitted", "read-committed", "snapshot-isolation", "serializable", "strict-serializable")
 UNCOMMITTED, COMMITTED, SNAPSHOT, SERIALIZABLE, STRICT = CHAIN
