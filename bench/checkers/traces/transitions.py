@@ -7,9 +7,8 @@ import heapq
 import itertools
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
-from typing import NamedTuple
 
-from bench.checkers.traces.rules import RULES, Rule
+from bench.checkers.traces.rules import RULES, Rule, election_requires_majority
 from bench.checkers.traces.state import LEADER, ClusterState, TracedNode, advance
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.text.events import phrase, raw
@@ -49,18 +48,6 @@ COMPARED_INDEXES: Mapping[str, Callable[[TracedNode, TraceRecord], tuple[int, ..
 MergedTrace = list[tuple[str, TraceRecord]]
 
 
-class RuleViolation(NamedTuple):
-    node: str
-    record: TraceRecord
-    rule: Rule
-    why_not: str
-    state: TracedNode
-    """The node's state before the transition."""
-
-    def __str__(self) -> str:
-        return f"{self.node} {phrase(self.record)}, although {self.why_not} ({self.rule.name}: Raft {self.rule.paper})"
-
-
 class TraceChecker:
     """An incremental checker of trace records. For `last_s`, see `ClusterState.last_s`."""
 
@@ -68,14 +55,14 @@ class TraceChecker:
         self.cluster = ClusterState(last_s)
         self.states: dict[str, TracedNode] = {}
 
-    def check(self, node: str, record: TraceRecord) -> RuleViolation | None:
+    def check(self, node: str, record: TraceRecord) -> CheckResult | None:
         """Return the record's first violation of a rule. If there is none, apply the record and return None."""
         state = self.states.get(node)
         if state is None:
             state = self.states[node] = TracedNode(node)
         for rule in RULES.get(record["event"], ()):
             if why_not := rule.why_not(state, record, self.cluster):
-                return RuleViolation(node, record, rule, why_not, state)
+                return _violation(rule, why_not, state, record)
         advance(state, record, self.cluster)
         return None
 
@@ -96,7 +83,7 @@ def traces_follow_raft(evidence: Evidence) -> CheckResult:
         if id(record) in fresh_starts:
             checker.lose_disk(node)
         if violation := checker.check(node, record):
-            return result_of(violation, tuple(_details(records, position)))
+            return replace(violation, details=tuple(_details(records, position)))
     if not any(record.get("role") == LEADER for _, record in records):
         return CheckResult(CHECK, Verdict.UNKNOWN, "no trace shows a leader, so little was checked")
     traced_nodes = [node for node, trace in evidence.traces.items() if trace]
@@ -104,19 +91,17 @@ def traces_follow_raft(evidence: Evidence) -> CheckResult:
     return CheckResult(CHECK, Verdict.VALID, f"{counted(len(records), 'record')} of {nodes} follow Raft")
 
 
-def result_of(violation: RuleViolation, details: tuple[str, ...]) -> CheckResult:
-    """Return the result for a violated rule, with the nodes, terms and indexes that it concerns."""
-    node = violation.node
-    record = violation.record
-    rule = violation.rule.name
+def _violation(rule: Rule, why_not: str, state: TracedNode, record: TraceRecord) -> CheckResult:
+    """Return the INVALID result for a record that breaks the rule. `state` is its node's state before the record."""
     indexes = tuple(record[field] for field in ("index", "commit_index") if field in record)
-    if rule in COMPARED_INDEXES:
-        indexes += COMPARED_INDEXES[rule](violation.state, record)
+    if rule.name in COMPARED_INDEXES:
+        indexes += COMPARED_INDEXES[rule.name](state, record)
     terms = tuple(record[field] for field in ("term", "entry_term") if field in record)
-    result = CheckResult(CHECK, Verdict.INVALID, str(violation), record["at_s"], details, rule=rule)
-    members = violation.state.configuration
-    electors = sorted(members.voters - {node}) if members and rule == "election_requires_majority" else []
-    return replace(result, nodes=(node, *electors), terms=terms, indexes=indexes)
+    reason = f"{state.node} {phrase(record)}, although {why_not} ({rule.name}: Raft {rule.paper})"
+    result = CheckResult(CHECK, Verdict.INVALID, reason, record["at_s"], rule=rule.name)
+    members = state.configuration
+    electors = sorted(members.voters - {state.node}) if members and rule is election_requires_majority else []
+    return replace(result, nodes=(state.node, *electors), terms=terms, indexes=indexes)
 
 
 def _merged(traces: Mapping[str, tuple[TraceRecord, ...]]) -> MergedTrace:

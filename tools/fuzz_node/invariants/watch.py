@@ -8,7 +8,6 @@ from bench.backends.simulated.clock import DriftingClock
 from bench.backends.simulated.disk import Content, DiskWrite
 from bench.backends.simulated.observer import Observer, PeerItem
 from bench.backends.simulated.requests import ClientCall
-from bench.checkers.traces.transitions import result_of
 from bench.core.errors import ViolationError
 from bench.core.evidence import TraceRecord
 from bench.workloads.key_value.requests import Freshness, Get, GetAll
@@ -130,7 +129,7 @@ class Invariants(Observer):
     def traced(self, name: str, record: TraceRecord, at_s: float) -> None:
         breach = self.ledger.traces.check(name, record)
         if breach is not None:
-            raise ViolationError(**vars(result_of(breach, ())))
+            raise ViolationError(**vars(breach))
 
     def leased(self, name: str, lease: Leased, at_s: float) -> None:
         self.ledger.servers[name].lease_until_s = math.inf if lease.until_s is None else lease.until_s
