@@ -44,6 +44,8 @@ REAL_PARTITIONS = "real partitions"
 """The `check` of the result for a run whose cuts dropped no packets."""
 PRECONDITION_NOT_MET = "precondition not met"
 """The `rule` of the result for a round that never met its precondition."""
+UNCOUNTED = Hits(1, NODE)
+"""The hits of a fault that keeps no count, because it always affects its node."""
 UNCOUNTED_REFUSALS = "; the bench cannot count refused connections of your own driver, so connect before the cut"
 
 
@@ -75,7 +77,7 @@ def _check_hits(check: str, evidence: Evidence, *, allows_chance: bool) -> Check
         return CheckResult(check, Verdict.UNKNOWN, missed)
     amounts = Counter[str]()
     for _, hits in faults:
-        if hits is not None and hits.unit != NODE:
+        if hits.unit != NODE:
             amounts[hits.unit] += hits.amount
     reason = counted(len(faults), "fault")
     if amounts:
@@ -84,19 +86,17 @@ def _check_hits(check: str, evidence: Evidence, *, allows_chance: bool) -> Check
     return CheckResult(check, Verdict.VALID, "; ".join((reason, *losses[:MAX_LOSSES_SHOWN])), details=losses)
 
 
-def _first_miss(faults: Sequence[tuple[Fault, Hits | None]], *, allows_chance: bool) -> str:
+def _first_miss(faults: Sequence[tuple[Fault, Hits]], *, allows_chance: bool) -> str:
     """Return why the first ineffective fault had no effect, or "" if there is no such fault.
 
     With `allows_chance`, a fault that missed only by chance is tolerated if another fault had an effect.
     """
-    have_hit = [fault for fault, hits in faults if hits is None or not hits.missed]
+    have_hit = [fault for fault, hits in faults if not hits.missed]
     for fault, hits in faults:
-        if hits is None or not hits.missed:
-            continue
         # If all link faults missed, the nodes may not use the links at all.
         family = LinkFault if isinstance(fault, LinkFault) else Fault
         another_hit = any(isinstance(other, family) for other in have_hit)
-        if not (allows_chance and hits.by_chance and another_hit):
+        if hits.missed and not (allows_chance and hits.by_chance and another_hit):
             return hits.missed
     return ""
 
@@ -139,7 +139,7 @@ def round_results(evidence: Evidence) -> list[RoundResult]:
         misses: dict[str, list[str]] = defaultdict(list)
         for record, hits in faults:
             if ended.since_s <= record.at_s < ended.at_s:
-                misses[record.fault.kind].append(hits.missed if hits else "")
+                misses[record.fault.kind].append(hits.missed)
         missed = [kind for kind, reasons in misses.items() if all(reasons)]
         if len(missed) < len(misses):  # Optional faults may miss if another fault had an effect.
             missed = [kind for kind in missed if kind in ended.needs]
@@ -172,12 +172,12 @@ def _missed_upgrade(evidence: Evidence, *, allows_chance: bool) -> str:
 
 def faults_that_hit(evidence: Evidence) -> set[str]:
     """Return the kinds of the faults that have taken effect at least once."""
-    return {record.fault.kind for record, hits in _hits(evidence) if not (hits and hits.missed)}
+    return {record.fault.kind for record, hits in _hits(evidence) if not hits.missed}
 
 
 def coverage_of(evidence: Evidence) -> Coverage:
     """Count the run's faults, rounds and operations. An operator's request counts as a fault."""
-    faults = [(record.fault.kind, hits.missed if hits else "") for record, hits in _hits(evidence)]
+    faults = [(record.fault.kind, hits.missed) for record, hits in _hits(evidence)]
     faults += [("upgrades", "") for ran in evidence.records(VersionRan) if ran.changes]
     admin = (op for op in evidence.history if op.request.access is Access.ADMIN)
     requests = {op.request: op for op in sorted(admin, key=lambda op: op.ok)}  # Retries count once.
@@ -247,10 +247,8 @@ def bypass_reason(evidence: Evidence) -> str | None:
     One bypass puts all link faults in doubt, because any information could have travelled that way.
     """
     bypasses = list(evidence.records(Bypassed))
-    if not bypasses:
-        return None
     faulty = {period.target for period in _link_periods(evidence, LinkFault)}
-    if not faulty:
+    if not bypasses or not faulty:
         return None
     bypass = next((record for record in bypasses if record.link in faulty), bypasses[0])
     return f"traffic got past the link faults: {bypass.link} was bypassed through {bypass.detail}"
@@ -260,8 +258,8 @@ def _link_periods(evidence: Evidence, kind: type[LinkFault]) -> list[Period]:
     return [period for period in fault_periods(evidence.timeline) if isinstance(period.fault, kind)]
 
 
-def _hits(evidence: Evidence) -> Iterator[tuple[FaultBegan | FaultArmed, Hits | None]]:
-    """Yield each fault that began or never triggered, with a count of what it affected (None if it keeps none)."""
+def _hits(evidence: Evidence) -> Iterator[tuple[FaultBegan | FaultArmed, Hits]]:
+    """Yield each fault that began or never triggered, with a count of the packets or calls that it affected."""
     ends: dict[int, list[FaultEnded]] = defaultdict(list)
     for ended in evidence.records(FaultEnded):
         ends[ended.number].append(ended)
@@ -277,7 +275,7 @@ def _hits(evidence: Evidence) -> Iterator[tuple[FaultBegan | FaultArmed, Hits | 
                 times_s = attempts_s.get(_link_of_attempts(period), [])
                 attempts += bisect_left(times_s, period.until_s) - bisect_left(times_s, period.since_s)
             hits = _with_attempts(hits, attempts, began)
-        yield began, hits
+        yield began, hits or UNCOUNTED
     for armed in evidence.records(FaultArmed):
         own_ends = ends[armed.number]
         hits = own_ends[-1].hits if own_ends else None
