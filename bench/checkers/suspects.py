@@ -5,7 +5,7 @@ because a poll may or may not have seen a change of role in time.
 """
 
 import itertools
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -206,52 +206,50 @@ def _own_faults(outage: CheckResult, evidence: Evidence) -> list[Fault]:
 
 def without_bystanders(result: CheckResult, evidence: Evidence) -> Evidence:
     """Return the evidence without the faults that cannot have contributed to the violation."""
-    is_suspect = _suspicion(result, evidence)
     periods = fault_periods(evidence.timeline)
+    if result.verdict is Verdict.OUTAGE and result.since_s is not None:
+        causes = _causes_of_outage(result, result.since_s, periods, evidence)
+    elif result.anomaly in OLD_READS and (cited := cited_operations(result, evidence)):
+        causes = _causes_of_stale_read(cited, periods, evidence)
+    else:
+        return evidence
     # One suspect link keeps its whole fault. Otherwise an isolation would read as the cut of that link.
-    suspects = {(period.since_s, id(period.fault)) for period in periods if not is_suspect or is_suspect(period)}
+    suspects = {(period.since_s, id(period.fault)) for period in causes}
     cleared = [period for period in periods if (period.since_s, id(period.fault)) not in suspects]
     if not cleared:
         return evidence
     return replace(evidence, timeline=tuple(_without(cleared, evidence)))
 
 
-def _suspicion(result: CheckResult, evidence: Evidence) -> Callable[[Period], bool] | None:
-    """Return a predicate for the faults that may have contributed to the violation, or None if all may have."""
-    if result.verdict is Verdict.OUTAGE and result.since_s is not None:
-        return _suspicion_of_outage(result, result.since_s, evidence)
-    cited = cited_operations(result, evidence) if result.anomaly in OLD_READS else []
-    if not cited:
-        return None
+def _causes_of_stale_read(cited: list[Operation], periods: list[Period], evidence: Evidence) -> list[Period]:
+    """Return the fault `periods` that may have caused a stale read, which is the last of the `cited` operations."""
     *earlier, read = cited
     # A poll may show the leader only a little after the read.
     leader = _last_leader(evidence, read.completed_s + STATUS_LAG_S) or _last_leader(evidence, read.completed_s)
     own = _last_status(read.node, evidence, read.invoked_s)
     if leader is None or own is None:  # Without a leader, any node can contribute to a read.
-        return None
-    on_the_way = {read.node} if own.role == "Leader" else {read.node, leader.node}
-
-    def is_suspect(period: Period) -> bool:
-        touches_earlier = any(
-            op.node in period.nodes and period.overlaps(op.invoked_s, op.completed_s) for op in earlier
-        )
+        return periods
+    read_path = {read.node} if own.role == "Leader" else {read.node, leader.node}
+    causes = []
+    for period in periods:
+        disturbed = (op for op in earlier if op.node in period.nodes and period.overlaps(op.invoked_s, op.completed_s))
         ends_a_lease = isinstance(period.fault, ClockJump)
-        return touches_earlier or ends_a_lease or not on_the_way.isdisjoint(period.nodes)
+        if any(disturbed) or ends_a_lease or read_path.intersection(period.nodes):
+            causes.append(period)
+    return causes
 
-    return is_suspect
 
-
-def _suspicion_of_outage(outage: CheckResult, since_s: float, evidence: Evidence) -> Callable[[Period], bool] | None:
-    """Return a predicate for the faults that may have caused the outage, or None if all may have.
+def _causes_of_outage(outage: CheckResult, since_s: float, periods: list[Period], evidence: Evidence) -> list[Period]:
+    """Return the fault `periods` that may have caused an outage that began at `since_s`.
 
     A fault is normally ruled out if every node served after it, and a later fault remains as a cause.
     """
     served_s = {op.node: op.invoked_s for op in evidence.history if op.ok and op.invoked_s < since_s}
     all_served_s = min((served_s.get(node, 0.0) for node in outage.nodes), default=0.0)
-    if not any(period.overlaps(all_served_s, since_s) for period in fault_periods(evidence.timeline)):
-        return None
+    if not any(period.overlaps(all_served_s, since_s) for period in periods):
+        return periods
     own = _own_faults(outage, evidence)
-    return lambda period: period.until_s >= all_served_s or period.fault in own or period.is_instant
+    return [period for period in periods if period.until_s >= all_served_s or period.fault in own or period.is_instant]
 
 
 def _without(cleared: list[Period], evidence: Evidence) -> Iterator[Record]:
