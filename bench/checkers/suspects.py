@@ -7,7 +7,6 @@ because a poll may or may not have seen a change of role in time.
 import itertools
 from collections.abc import Iterator
 from dataclasses import replace
-from typing import NamedTuple
 
 from msgspec import structs
 
@@ -52,11 +51,6 @@ JUST_S = 3.0
 """A node's event counts as recent within this time of an operation."""
 
 
-class NodeChange(NamedTuple):
-    at_s: float
-    phrase: str
-
-
 def serving_node_notes(result: CheckResult, evidence: Evidence) -> Iterator[str]:
     """Yield notes on the role and recent events of the node that gave an INVALID result's wrong response.
 
@@ -81,9 +75,9 @@ def _notes_on(op: Operation, evidence: Evidence, noun: str) -> Iterator[str]:
     """Yield notes on the state and role of the node that served `op`. `noun` names `op`, as in "this read"."""
     if _lacked_majority(op.node, op.invoked_s, op.completed_s, evidence):
         yield f"{op.node} was cut off from a majority throughout {noun}"
-    changes = _changes_at(op, evidence)
-    for change in changes[-2:]:
-        yield f"{op.node} {change.phrase} {_relative_to(op, change.at_s)} {noun}"
+    changes = sorted([*_recoveries_around(op, evidence), *_role_changes_around(op, evidence)])
+    for at_s, change in changes[-2:]:
+        yield f"{op.node} {change} {_relative_to(op, at_s)} {noun}"
     own = _last_status(op.node, evidence, op.invoked_s)
     leader = _last_leader(evidence, op.completed_s)
     if own is None or leader is None or (changes and leader.node == op.node):
@@ -103,36 +97,32 @@ def _lacked_majority(node: str, since_s: float, until_s: float, evidence: Eviden
     return bool(nodes) and 2 * len(nodes - unreached) <= len(nodes)
 
 
-def _changes_at(op: Operation, evidence: Evidence) -> list[NodeChange]:
-    """Return the restarts, resumes and role changes of the operation's node around that operation, in order."""
-    since_s = op.invoked_s - JUST_S
-    recorded = [change for change in _recoveries(op.node, evidence) if since_s <= change.at_s <= op.completed_s]
-    until_s = op.completed_s + STATUS_LAG_S
-    polled = [change for change in _role_changes(op.node, evidence) if since_s <= change.at_s <= until_s]
-    return sorted([*recorded, *polled])
-
-
 def _relative_to(op: Operation, at_s: float) -> str:
     if at_s < op.invoked_s:
         return f"{op.invoked_s - at_s:.2f} s before"
     return "during" if at_s <= op.completed_s else "at about the time of"  # Statuses are polled, and so come late.
 
 
-def _recoveries(node: str, evidence: Evidence) -> Iterator[NodeChange]:
-    starts = [start for start in evidence.records(Started) if start.node == node]
-    yield from (NodeChange(start.at_s, "restarted") for start in starts[1:])
+def _recoveries_around(op: Operation, evidence: Evidence) -> list[tuple[float, str]]:
+    """Return (time, phrase) for each restart or resume of the operation's node, just before or during the operation."""
+    starts = [start for start in evidence.records(Started) if start.node == op.node]
+    recoveries = [(start.at_s, "restarted") for start in starts[1:]]
     for period in fault_periods(evidence.timeline):
-        if isinstance(period.fault, Pause) and period.target == node:
-            yield NodeChange(period.until_s, "resumed from a pause")
+        if isinstance(period.fault, Pause) and period.target == op.node:
+            recoveries.append((period.until_s, "resumed from a pause"))
+    return [(at_s, phrase) for at_s, phrase in recoveries if op.invoked_s - JUST_S <= at_s <= op.completed_s]
 
 
-def _role_changes(node: str, evidence: Evidence) -> Iterator[NodeChange]:
-    statuses = (status for status in evidence.records(Status) if status.node == node and not status.key)
+def _role_changes_around(op: Operation, evidence: Evidence) -> Iterator[tuple[float, str]]:
+    """Yield (time, phrase) whenever the operation's node gained or lost leadership close to the operation."""
+    statuses = (status for status in evidence.records(Status) if status.node == op.node and not status.key)
     for before, after in itertools.pairwise(statuses):
+        if not op.invoked_s - JUST_S <= after.at_s <= op.completed_s + STATUS_LAG_S:
+            continue
         if after.role == "Leader" and (before.role, before.term) != (after.role, after.term):
-            yield NodeChange(after.at_s, f"became leader (term {after.term})" if after.term else "became the leader")
+            yield after.at_s, f"became leader (term {after.term})" if after.term else "became the leader"
         elif before.role == "Leader" and after.role != "Leader":
-            yield NodeChange(after.at_s, "stopped leading")
+            yield after.at_s, "stopped leading"
 
 
 def _last_status(node: str, evidence: Evidence, at_s: float) -> Status | None:
