@@ -71,7 +71,8 @@ def _all_majorities(evidence: Evidence) -> list[Majority]:
     found = []
     cluster = _ClusterState(evidence)
     current: Majority | None = None
-    events = sorted(_events(evidence), key=lambda event: event.at_s)
+    events: list[HealthChange | Members] = [*_health_changes(evidence), *_configurations(evidence)]
+    events.sort(key=lambda event: event.at_s)
     for at_s, group in itertools.groupby(events, key=lambda event: event.at_s):
         if at_s > evidence.end_s:
             break
@@ -118,21 +119,14 @@ def _is_latency(period: Period) -> bool:
     return fault.only_delays if isinstance(fault, Toxic) else isinstance(fault, Delay | SlowDisk)
 
 
-def _events(evidence: Evidence) -> Iterator[HealthChange | Members]:
-    for period in _unhealthy_periods(evidence):
+def _health_changes(evidence: Evidence) -> Iterator[HealthChange]:
+    small = small_latencies(evidence)
+    faults = [period for period in disturbances(evidence) if period not in small]
+    damages = [Period(damage.at_s, math.inf, damage.node) for damage in evidence.records(FileDamaged)]
+    for period in (*faults, *backoff_periods(evidence.timeline), *damages, *_startups(evidence), *_exits(evidence)):
         yield HealthChange(period.since_s, period.target, begins=True, delay_s=period.delay_s)
         if not isinstance(period.fault, Move):  # No record shows when a moved node is reachable again.
             yield HealthChange(period.until_s, period.target, begins=False)
-    yield from _configurations(evidence)
-
-
-def _unhealthy_periods(evidence: Evidence) -> Iterator[Period]:
-    small = small_latencies(evidence)
-    yield from (period for period in disturbances(evidence) if period not in small)
-    yield from backoff_periods(evidence.timeline)
-    yield from (Period(damage.at_s, math.inf, damage.node) for damage in evidence.records(FileDamaged))
-    yield from _startups(evidence)
-    yield from _exits(evidence)
 
 
 def _configurations(evidence: Evidence) -> list[Members]:
