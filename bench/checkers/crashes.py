@@ -3,8 +3,9 @@
 Every exit and every such line is in the timeline. Each is a crash unless `waivers` has an excuse for it.
 """
 
+import itertools
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from typing import NamedTuple
 
 from bench.checkers.logs import BUG_LINES, MAX_LAST_LINES, PROGRAMMING_ERROR, error_pattern, message_of
 from bench.checkers.notes import aftermath_s, with_suggestion
@@ -31,16 +32,6 @@ MAX_DETAILS_OF_REPEATS = 10
 """The limit on detail lines that repeats of a crash add to its result."""
 
 
-class _Summary(NamedTuple):
-    kind: str
-    """The result's rule, which is the same whenever the crash repeats."""
-    phrase: str
-    """The reason, worded to follow the node's name."""
-    details: tuple[str, ...] = ()
-    pattern: str = ""
-    """A regular expression for the line that names the crash, if there is one."""
-
-
 def no_node_crashes(evidence: Evidence) -> list[CheckResult]:
     """Check that a node runs until it is stopped, or until its disk fails.
 
@@ -48,9 +39,8 @@ def no_node_crashes(evidence: Evidence) -> list[CheckResult]:
     """
     waived: list[str] = []
     found: dict[str, list[CheckResult]] = {}
-    for panics, end in _incidents(evidence):
-        panics.sort(key=lambda panic: not BUG_LINES.search(panic.line))  # The first one names the crash.
-        waivers = _waivers(panics, end, evidence)
+    for incident in _incidents(evidence):
+        waivers = {crash.record: waive(crash, evidence) for crash in incident}
         waived += [waiver for waiver in dict.fromkeys(waivers.values()) if waiver]
         if unwaived := [record for record, waiver in waivers.items() if not waiver]:
             result = _crash(unwaived, evidence)
@@ -66,31 +56,24 @@ def no_node_crashes(evidence: Evidence) -> list[CheckResult]:
 
 def is_crash(exited: Exit, evidence: Evidence) -> bool:
     """Return whether a node's exit counts as a crash: no waiver, such as an injected disk error, excuses it."""
-    return any(not _waivers(panics, end, evidence)[exited] for panics, end in _incidents(evidence) if end == exited)
+    crashes = itertools.chain.from_iterable(_incidents(evidence))
+    return any(crash.record == exited and not waive(crash, evidence) for crash in crashes)
 
 
-def _waivers(panics: list[Logged], end: Stopped | None, evidence: Evidence) -> dict[Logged | Exit, str]:
-    """Map each panic, and `end` if it is an exit, to the waiver that excuses it, or to ""."""
-    records: list[Logged | Exit] = list(panics)
-    if isinstance(end, Exit):
-        records.append(end)
-    return {record: waive(CrashEvent(record, end, tuple(panics)), evidence) for record in records}
-
-
-def _incidents(evidence: Evidence) -> list[tuple[list[Logged], Stopped | None]]:
-    """Return (panics, end) for each exit, and each kill after a panic. A panic that was survived has the end None."""
+def _incidents(evidence: Evidence) -> Iterator[list[CrashEvent]]:
+    """Yield the panics and the exit that ended each process, as a list. A panic that it survived is listed alone."""
     panics = [logged for logged in evidence.records(Logged) if logged.panic]
-    incidents: list[tuple[list[Logged], Stopped | None]] = []
     for end in evidence.records(Stopped):
         if isinstance(end, ShutDown) and end.is_clean:
             continue
         own = [panic for panic in panics if _belongs_to(panic, end, evidence)]
         own = [panic for panic in own if panic.at_s >= own[-1].at_s - aftermath_s(evidence)]  # It survived the others.
         panics = [panic for panic in panics if panic not in own]
-        if own or isinstance(end, Exit):
-            incidents.append((own, end))
-    incidents += [([panic], None) for panic in panics]
-    return incidents
+        own.sort(key=lambda panic: not BUG_LINES.search(panic.line))  # The first one names the crash.
+        records: Sequence[Logged | Exit] = [*own, end] if isinstance(end, Exit) else own
+        yield [CrashEvent(record, end, tuple(own)) for record in records]
+    for panic in panics:
+        yield [CrashEvent(panic, None, (panic,))]
 
 
 def _belongs_to(panic: Logged, end: Stopped, evidence: Evidence) -> bool:
@@ -101,51 +84,46 @@ def _belongs_to(panic: Logged, end: Stopped, evidence: Evidence) -> bool:
 
 
 def _crash(events: list[Logged | Exit], evidence: Evidence) -> CheckResult:
-    """Return the result for a panic, an exit, or panics and then an exit."""
+    """Return the result for a panic, an exit, or panics and then an exit, with advice on declaring it `expected`."""
     panics = [event for event in events if isinstance(event, Logged)]
     last = events[-1]
-    exited = last if isinstance(last, Exit) else None
-    if panics:
-        summary = _summarize_panics(panics, exited)
-    else:
-        assert exited is not None
-        summary = _summarize_exit(exited)
-    entries = [Expected(log=panic.panic) for panic in panics]
-    if exited is not None and exit_status(exited) is not None:
-        fault = next((kind for kind in recent_fault_kinds(exited, evidence) if kind not in NOT_LIVE), "")
-        entries.append(Expected(exit=exit_status(exited), log=summary.pattern, fault=fault))
-    reason = f"{last.node} {summary.phrase}"
-    result = CheckResult(
-        CHECK, Verdict.CRASH, reason, last.at_s, summary.details, rule=summary.kind, nodes=(last.node,)
-    )
-    if PROGRAMMING_ERROR.search(reason):
+    result = _exit_result(last) if isinstance(last, Exit) and not panics else _panic_result(panics, last)
+    if PROGRAMMING_ERROR.search(result.reason):
         return result
+    entries = [Expected(log=panic.panic) for panic in panics]
+    if isinstance(last, Exit) and exit_status(last) is not None:
+        pattern = panics[0].panic if panics else error_pattern(exit_error(last))
+        fault = next((kind for kind in recent_fault_kinds(last, evidence) if kind not in NOT_LIVE), "")
+        entries.append(Expected(exit=exit_status(last), log=pattern, fault=fault))
     return with_suggestion(result, evidence, *dict.fromkeys(entries))
 
 
-def _summarize_panics(panics: list[Logged], exited: Exit | None) -> _Summary:
-    """Describe a crash by its first panic."""
+def _panic_result(panics: list[Logged], last: Logged | Exit) -> CheckResult:
+    """Return a CRASH that is named after the first of the `panics`. `last` is the exit, or else the last panic."""
     first, *others = [message_of(panic.line) for panic in panics]
     phrase = f"logged: {first}"
-    if exited is not None:
-        _, how = _describe(exited)
+    if isinstance(last, Exit):
+        _, how = _describe(last)
         phrase = f"{how} after it {phrase}"
     details = tuple(f"logged: {message}" for message in others if message not in first)
-    pattern = panics[0].panic
-    return _Summary(_as_name(pattern), phrase, details, pattern)
+    return _result(last, _as_name(panics[0].panic), phrase, details)
 
 
-def _summarize_exit(exited: Exit) -> _Summary:
-    """Describe an exit without a panic by its status, and by its last error if it logged one."""
-    kind, phrase = _describe(exited)
+def _exit_result(exited: Exit) -> CheckResult:
+    """Return the CRASH for an exit without a panic, named after its status and the last error that it logged."""
+    name, phrase = _describe(exited)
     if exit_status(exited) is None:  # The phrase already has the exception of a simulated node.
-        return _Summary(kind, phrase)
+        return _result(exited, name, phrase)
     if error := exit_error(exited):
-        pattern = error_pattern(error)
         phrase += f" after it logged: {message_of(error)}"
-        return _Summary(f"{kind}, {_as_name(pattern)}", phrase, pattern=pattern)
+        return _result(exited, f"{name}, {_as_name(error_pattern(error))}", phrase)
     output = exited.printed.splitlines()[-MAX_LAST_LINES:]
-    return _Summary(kind, phrase, tuple(f"last output: {message_of(line.strip())}" for line in output))
+    return _result(exited, name, phrase, tuple(f"last output: {message_of(line.strip())}" for line in output))
+
+
+def _result(last: Logged | Exit, name: str, phrase: str, details: tuple[str, ...] = ()) -> CheckResult:
+    """Return a CRASH of the node of `last`. `name` is the same whenever the crash repeats, such as "SIGSEGV"."""
+    return CheckResult(CHECK, Verdict.CRASH, f"{last.node} {phrase}", last.at_s, details, rule=name, nodes=(last.node,))
 
 
 def _as_name(pattern: str) -> str:
