@@ -82,6 +82,8 @@ class Transaction(msgspec.Struct, frozen=True, gc=False):
 
 
 class TransactionAnomaly(NamedTuple):
+    level: int
+    """The weakest level that forbids the anomaly."""
     name: str
     summary: str
     transactions: dict[str, Transaction]
@@ -126,12 +128,6 @@ def check_transactions(transactions: Iterable[Transaction], isolation: str) -> I
     return IsolationResult(Verdict.VALID, f"no anomaly that {isolation} forbids in {counted(len(committed), 'commit')}")
 
 
-class _Found(NamedTuple):
-    level: int
-    """The weakest level that forbids the anomaly."""
-    anomaly: TransactionAnomaly
-
-
 class _Analysis:
     """The versions of all keys, and the anomalies that follow from them.
 
@@ -141,7 +137,7 @@ class _Analysis:
     def __init__(self, history: Sequence[Transaction], level: int) -> None:
         self.history = history
         self.level = level
-        self.found: dict[str, _Found] = {}
+        self.found: dict[str, TransactionAnomaly] = {}
         """The first anomaly of each name."""
         self.writers: dict[Atom, dict[Atom, int]] = defaultdict(dict)
         """For each key, the transaction that appended each element."""
@@ -170,17 +166,16 @@ class _Analysis:
                 self._add_edges(key, reads)
         self._find_cycles(ordering)
 
-        def precedence(found: _Found) -> tuple[bool, int, bool]:
-            name = found.anomaly.name
-            return name.endswith(f"-{ordering}"), found.level, name == "internal"
+        def precedence(anomaly: TransactionAnomaly) -> tuple[bool, int, bool]:
+            return anomaly.name.endswith(f"-{ordering}"), anomaly.level, anomaly.name == "internal"
 
-        forbidden = [found for found in self.found.values() if found.level <= self.level]
-        return tuple(found.anomaly for found in sorted(forbidden, key=precedence))
+        forbidden = [anomaly for anomaly in self.found.values() if anomaly.level <= self.level]
+        return tuple(sorted(forbidden, key=precedence))
 
     def _report(self, level: int, name: str, summary: str, *involved: int, cycle: tuple[Edge, ...] = ()) -> None:
         if name not in self.found or level < self.found[name].level:
             transactions = {_name(t): self.history[t] for t in involved}
-            self.found[name] = _Found(level, TransactionAnomaly(name, summary, transactions, cycle))
+            self.found[name] = TransactionAnomaly(level, name, summary, transactions, cycle)
 
     # Single transactions
 
