@@ -4,7 +4,7 @@ import hashlib
 import itertools
 import random
 from collections import Counter
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any, ClassVar
 
@@ -129,25 +129,32 @@ def _write(name: str, text: str) -> Transact:
     return Transact((MicroAppend(name, int.from_bytes(digest[:6])),))
 
 
+def _possible_appends(evidence: Evidence) -> Iterator[tuple[Operation, MicroAppend]]:
+    for op in evidence.history:
+        if isinstance(op.request, Transact) and op.outcome is not Outcome.FAILED:
+            yield from ((op, step) for step in op.request.steps if isinstance(step, MicroAppend))
+
+
+def _final_reads(evidence: Evidence, since_s: float) -> Iterator[tuple[Operation, MicroRead]]:
+    for op in evidence.history:
+        if isinstance(op.request, FinalRead) and op.ok and op.invoked_s >= since_s:
+            yield from ((op, step) for step in op.request.with_results(op) if isinstance(step, MicroRead))
+
+
 def _unread(evidence: Evidence, nodes: Collection[str], since_s: float) -> list[FinalRead]:
     """Return reads of the lists that `nodes` have not returned with every committed append since `since_s`.
 
     Most levels allow an old snapshot, so one incomplete response proves nothing.
     """
     due: dict[Atom, set[Atom]] = {}
+    for op, append in _possible_appends(evidence):
+        committed = due.setdefault(append.key, set())  # An unknown outcome also makes a read of the key due.
+        if op.ok:
+            committed.add(append.element)
     shown: dict[Atom, set[Atom]] = {}
-    for op in evidence.history:
-        if not isinstance(op.request, Transact) or op.outcome is Outcome.FAILED:
-            continue
-        is_final = isinstance(op.request, FinalRead) and op.ok and op.node in nodes and op.invoked_s >= since_s
-        steps = op.request.with_results(op) if is_final else op.request.steps
-        for step in steps:
-            if isinstance(step, MicroAppend):
-                committed = due.setdefault(step.key, set())  # An unknown outcome also makes a read of the key due.
-                if op.ok:
-                    committed.add(step.element)
-            elif is_final:
-                shown.setdefault(step.key, set()).update(step.elements or ())
+    for op, read in _final_reads(evidence, since_s):
+        if op.node in nodes:
+            shown.setdefault(read.key, set()).update(read.elements or ())
     reads = tuple(MicroRead(key) for key, elements in due.items() if key not in shown or not elements <= shown[key])
     return [FinalRead(reads[at : at + KEYS_PER_READ]) for at in range(0, len(reads), KEYS_PER_READ)]
 
@@ -195,21 +202,10 @@ def committed_appends_survive(evidence: Evidence) -> CheckResult:
     """Check that every committed append is in a final read, which most isolation levels alone do not imply."""
     check = "committed_appends_survive"
     since_s = healed_s(evidence)  # An earlier recovery phase says nothing about what has survived the restart after it.
-    appends: list[tuple[Operation, MicroAppend]] = []
-    last_read: dict[Atom, Operation] = {}
-    survivors: set[MicroAppend] = set()
-    for op in evidence.history:
-        if not op.ok or not isinstance(op.request, Transact):
-            continue
-        is_final = isinstance(op.request, FinalRead) and op.invoked_s >= since_s
-        steps = op.request.with_results(op) if is_final else op.request.steps
-        for step in steps:
-            if isinstance(step, MicroAppend):
-                appends.append((op, step))
-            elif is_final:
-                last_read[step.key] = op
-                survivors.update(MicroAppend(step.key, element) for element in step.elements or ())
-
+    appends = [(op, append) for op, append in _possible_appends(evidence) if op.ok]
+    reads = list(_final_reads(evidence, since_s))
+    last_read = {read.key: op for op, read in reads}
+    survivors = {MicroAppend(read.key, element) for _, read in reads for element in read.elements or ()}
     missing = [(op, step) for op, step in appends if step not in survivors]
     lost = [
         (op, step) for op, step in missing if step.key in last_read and op.completed_s <= last_read[step.key].invoked_s
