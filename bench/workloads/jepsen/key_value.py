@@ -74,10 +74,8 @@ _LOG_EVENT = re.compile(r"(\d+)\s+:(invoke|ok|fail|info)\s+:([\w./*+!?-]+)\s+(.+
 
 
 def _log_events(lines: Numbered) -> Numbered:
-    logged = []
-    for number, line in lines:
-        if match := _LOGGED.search(line):
-            logged.append((number, match[1]))
+    matches = ((number, _LOGGED.search(line)) for number, line in lines)
+    logged = [(number, match[1]) for number, match in matches if match]
     if not logged:
         raise error_at_line(1, "this is neither EDN nor a line of Jepsen's log")
     for number, line in logged:
@@ -142,10 +140,8 @@ def _drop_versions(paired: Pairs) -> None:
     named = [place for place in places if str(place) in (":value", "value")]
     place = named[-1] if named else places[-1]
     for start, end in paired:
-        if end.type != "ok":
-            continue
         parts = _parts(end.value)
-        if place in parts:
+        if end.type == "ok" and place in parts:
             end.value = parts[place] if start.f in READS_OF_KEYS else None
 
 

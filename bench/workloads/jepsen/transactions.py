@@ -10,6 +10,7 @@ from bench.core.history import parse_lines
 from bench.core.operations import Outcome
 from bench.workloads.jepsen.events import JepsenEvent, client_events, pairs, parse, plain
 from bench.workloads.transactions.checker import (
+    Atom,
     IsolationResult,
     MicroAppend,
     MicroOperations,
@@ -45,7 +46,7 @@ def transactions_of(history: str | Iterable[Mapping[str, Any]]) -> Iterator[Tran
         steps = end.value if end.type == "ok" else start.value
         if steps is None:
             raise error_at_line(end.line, "the operation has no value; expected steps such as [[:append 1 2]]")
-        if start.value is not None and not _same_steps(start.value, steps):
+        if start.value is not None and _without_results(start.value) != _without_results(steps):
             raise error_at_line(end.line, f"the steps differ from those invoked in line {start.line}")
         invoked = start.at if has_invocations else -math.inf
         yield Transaction(steps, OUTCOMES[end.type], invoked, end.at, end.line, end.process)
@@ -55,13 +56,5 @@ def _as_steps(value: Any) -> MicroOperations | None:
     return None if value is None else msgspec.convert(plain(value), MicroOperations)
 
 
-def _same_steps(invoked: MicroOperations, completed: MicroOperations) -> bool:
-    """Return whether the steps are equal, apart from the results of reads."""
-    if len(invoked) != len(completed):
-        return False
-    for before, after in zip(invoked, completed, strict=True):
-        if before == after:
-            continue
-        if isinstance(before, MicroAppend) or isinstance(after, MicroAppend) or before.key != after.key:
-            return False
-    return True
+def _without_results(steps: MicroOperations) -> list[MicroAppend | Atom]:
+    return [step if isinstance(step, MicroAppend) else step.key for step in steps]
