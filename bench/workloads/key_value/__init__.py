@@ -9,7 +9,6 @@
 * `histories`: the history by key.
 """
 
-from collections.abc import Sequence
 from functools import partial
 
 from bench.core.operations import Operation
@@ -36,17 +35,13 @@ def _rewrite(key: str, text: str | None, last: Operation | None) -> Cas | Delete
     return Delete(key, index) if text is None else Cas(key, text, index or 0)
 
 
-def _read_copy(keys: Sequence[str]) -> Get | GetAll:
-    return Get(keys[0]) if len(keys) == 1 else GetAll(tuple(keys))
-
-
 _workload = partial(
     Workload,
     unread=unread_keys,
     write=Put,
     rewrite=_rewrite,
     read=lambda key: Get(key, Freshness.LINEARIZABLE),
-    read_copy=_read_copy,
+    read_copy=lambda keys: Get(keys[0]) if len(keys) == 1 else GetAll(tuple(keys)),
     checks=CONSISTENCY,
     final_checks=(acknowledged_writes_survive,),
     despite_other_clients=check_certain_part,

@@ -183,18 +183,11 @@ class _MissedWrite:
         """The reads after all faults were healed. Their order is arbitrary, so some may precede the wrong read."""
         self._last = {later.node: later for later in self._final or self._later}
         """Each node's last read. If there are final reads, only those count."""
-        self._newer_values = self._find_newer_values()
+        later_values = {value for write, value in history.writes if write.invoked_s > missed.write.completed_s}
+        self._newer_values = {missed.value, *later_values} - {read.value}
         self._lacking = self._find_lacking()
         self._having = sorted(node for node, last in self._last.items() if last.value in self._newer_values)
         """The nodes that end with the missed value or a later one."""
-
-    def _find_newer_values(self) -> set[str | None]:
-        """Return the values of the missed write and of later writes, except the one that the read returned."""
-        acknowledged_s = self._missed.write.completed_s
-        values = {value for write, value in self._history.writes if write.invoked_s > acknowledged_s}
-        values.add(self._missed.value)
-        values.discard(self._read.value)
-        return values
 
     def _find_lacking(self) -> list[str]:
         """Return the nodes whose last read has the outdated value, or none if a client wrote that value again."""

@@ -20,7 +20,6 @@ from bench.workloads.key_value.requests import (
     Put,
     SetAll,
 )
-from faults.arguments import converts_arguments
 
 PADDING_BYTES = (0,) * 17 + (300, 1500, 6000)
 """Most values are far smaller than the message and link limits; a few exceed them."""
@@ -83,7 +82,6 @@ def plain(client: int, rng: Random) -> OpGenerator:
             yield Get(key, _strong_freshness(rng))
 
 
-@converts_arguments
 def distinct_writes(series: int, client: int) -> OpGenerator:
     """Yield endless puts, each to a new key ``w{series}-{client}-{count}``, so that every write can be verified."""
     for count in itertools.count():

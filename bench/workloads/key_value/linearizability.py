@@ -62,7 +62,8 @@ def _check_order(evidence: Evidence) -> CheckResult:
     replicas = evidence.derive(Replicas)
     operations = (op for op in evidence.history if isinstance(op.request, WriteRequest) or replicas.is_linearizable(op))
     strict_deletes = evidence.guarantees.get("deletes") == "strict"
-    calls = list(calls_of(operations, duplicated_writes(evidence), strict_deletes=strict_deletes))
+    convert = _keyed_calls if strict_deletes else calls_of
+    calls = list(convert(operations, duplicated_writes(evidence)))
     writes = [call for call in kv.resolve_unknown(calls) if write_index(call) is not None]
     # Two writes at one index are an inversion too, so the later one comes first.
     writes.sort(key=lambda write: (write.version, -write.invoked_s))
@@ -76,21 +77,13 @@ def _check_order(evidence: Evidence) -> CheckResult:
     return check_calls(CHECK, calls, strict_kv if strict_deletes else kv)
 
 
-def calls_of(
-    operations: Iterable[Operation],
-    duplicated: Callable[[Operation], bool] = lambda _: False,
-    *,
-    strict_deletes: bool = False,
-) -> Iterator[Call]:
-    """Yield the operations as calls of the `kv` model.
+def calls_of(operations: Iterable[Operation], duplicated: Callable[[Operation], bool] | None = None) -> Iterator[Call]:
+    """Yield the operations as calls of the `kv` model, for a store that may acknowledge deleting an absent key.
 
-    A deletion of absent keys changes nothing, so it may report the version of the write before it. Without
-    `strict_deletes`, a deletion therefore keeps its version only if no other call has the same one.
+    A deletion of absent keys changes nothing, so it may report the version of the write before it. A deletion
+    therefore keeps its version only if no other call has the same one.
     """
     calls = list(_keyed_calls(operations, duplicated))
-    if strict_deletes:
-        yield from calls
-        return
     uses = Counter(map(write_index, calls))
     uses.update(index for call in calls for index in observed_indexes(call))
     for call in calls:
@@ -99,7 +92,7 @@ def calls_of(
         yield call._replace(version=None) if is_shared else call
 
 
-def _keyed_calls(operations: Iterable[Operation], duplicated: Callable[[Operation], bool]) -> Iterator[Call]:
+def _keyed_calls(operations: Iterable[Operation], duplicated: Callable[[Operation], bool] | None) -> Iterator[Call]:
     """Yield the calls of `as_calls`, with the key taken out of the arguments as the `kv` model expects."""
     for call in as_calls(operations, duplicated):
         if call.known and call.source.reason == NO_KEY:

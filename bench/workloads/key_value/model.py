@@ -74,11 +74,8 @@ class StoreState(NamedTuple):
         return None
 
     def value(self, key: str) -> Any:
-        for write in self.writes:
-            for name, value in write.kept:
-                if name == key:
-                    return value
-        return None
+        write = self.last_write_to(key)
+        return None if write is None else dict(write.kept)[key]
 
     def assuming_index(self, key: str, index: int | None) -> StoreState | None:
         """Return the state narrowed so that the key's last write has log index `index`, or None if that is impossible.
