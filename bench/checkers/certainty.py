@@ -6,7 +6,7 @@ from dataclasses import replace
 import msgspec
 
 from bench.checkers import liveness, views
-from bench.checkers.notes import aftermath_s
+from bench.checkers.notes import recent_window_s
 from bench.core.analysis.membership import Membership
 from bench.core.evidence import Evidence
 from bench.core.expected import limits_outages
@@ -39,7 +39,7 @@ def _is_certain_crash(crash: CheckResult, evidence: Evidence) -> bool:
     if Membership.of(evidence).was_asked_to_leave(node, evidence.end_s):
         return False
     has_ended = any(stop.node == node and stop.at_s >= at_s for stop in evidence.records(Stopped))
-    return has_ended or evidence.end_s > at_s + aftermath_s(evidence)
+    return has_ended or evidence.end_s > at_s + recent_window_s(evidence)
 
 
 def _with_pending_requests_served(evidence: Evidence) -> Evidence:

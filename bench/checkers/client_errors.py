@@ -7,7 +7,7 @@ tell which, so the run goes on. But an outage or a failed test that such an erro
 from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import replace
 
-from bench.checkers.notes import aftermath_s
+from bench.checkers.notes import recent_window_s
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
 from bench.core.timeline import StatusUnreadable
@@ -32,7 +32,7 @@ def unless_client_error(result: CheckResult, evidence: Evidence) -> CheckResult:
     """Return the result, as an ERROR if it is an OUTAGE or FAILED that a bug in the user's client may explain."""
     if result.verdict not in (Verdict.OUTAGE, Verdict.FAILED) or result.at_s is None:
         return result
-    since_s = result.at_s - aftermath_s(evidence) if result.since_s is None else result.since_s
+    since_s = result.at_s - recent_window_s(evidence) if result.since_s is None else result.since_s
     operations = [op for op in evidence.history if since_s <= op.completed_s <= result.at_s]
     errors = [(op.node, op.reason) for op in _last_attempts(operations, result) if op.response.is_client_error]
     writes = [op for op in operations if op.request.access is Access.WRITE]
@@ -53,10 +53,10 @@ def _last_attempts(operations: Iterable[Operation], result: CheckResult) -> Iter
     Earlier attempts are ignored, because a single error on a truncated response does not explain an outage.
     """
 
-    def kind(op: Operation) -> Hashable:
+    def retry_key(op: Operation) -> Hashable:
         return (op.node, op.request.function) if result.verdict is Verdict.OUTAGE else op.request
 
-    return {kind(op): op for op in operations}.values()
+    return {retry_key(op): op for op in operations}.values()
 
 
 def _unreadable_statuses(evidence: Evidence, at_s: float) -> Iterator[tuple[str, str]]:

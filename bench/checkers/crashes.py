@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from bench.checkers.logs import BUG_LINES, MAX_LAST_LINES, PROGRAMMING_ERROR, error_pattern, message_of
-from bench.checkers.notes import aftermath_s, with_suggestion
+from bench.checkers.notes import recent_window_s, with_expected_advice
 from bench.checkers.waivers import (
     SHELL_OFFSET,
     SIGNALS,
@@ -67,7 +67,9 @@ def _incidents(evidence: Evidence) -> Iterator[list[CrashEvent]]:
         if isinstance(end, ShutDown) and end.is_clean:
             continue
         own = [panic for panic in panics if _belongs_to(panic, end, evidence)]
-        own = [panic for panic in own if panic.at_s >= own[-1].at_s - aftermath_s(evidence)]  # It survived the others.
+        own = [
+            panic for panic in own if panic.at_s >= own[-1].at_s - recent_window_s(evidence)
+        ]  # It survived the others.
         panics = [panic for panic in panics if panic not in own]
         own.sort(key=lambda panic: not BUG_LINES.search(panic.line))  # The first one names the crash.
         records: Sequence[Logged | Exit] = [*own, end] if isinstance(end, Exit) else own
@@ -80,7 +82,7 @@ def _belongs_to(panic: Logged, end: Stopped, evidence: Evidence) -> bool:
     """Return whether the process that stopped at `end` logged the panic, and stopped serving soon after the panic."""
     if panic.node != end.node or process_start_s(panic, evidence) != process_start_s(end, evidence):
         return False
-    return not has_served(end.node, panic.at_s + aftermath_s(evidence), end.at_s, evidence)
+    return not has_served(end.node, panic.at_s + recent_window_s(evidence), end.at_s, evidence)
 
 
 def _crash(events: list[Logged | Exit], evidence: Evidence) -> CheckResult:
@@ -95,7 +97,7 @@ def _crash(events: list[Logged | Exit], evidence: Evidence) -> CheckResult:
         pattern = panics[0].panic if panics else error_pattern(exit_error(last))
         fault = next((kind for kind in recent_fault_kinds(last, evidence) if kind not in NOT_LIVE), "")
         entries.append(Expected(exit=exit_status(last), log=pattern, fault=fault))
-    return with_suggestion(result, evidence, *dict.fromkeys(entries))
+    return with_expected_advice(result, evidence, *dict.fromkeys(entries))
 
 
 def _panic_result(panics: list[Logged], last: Logged | Exit) -> CheckResult:
@@ -103,20 +105,20 @@ def _panic_result(panics: list[Logged], last: Logged | Exit) -> CheckResult:
     first, *others = [message_of(panic.line) for panic in panics]
     phrase = f"logged: {first}"
     if isinstance(last, Exit):
-        _, how = _describe(last)
+        _, how = _describe_exit(last)
         phrase = f"{how} after it {phrase}"
     details = tuple(f"logged: {message}" for message in others if message not in first)
-    return _result(last, _as_name(panics[0].panic), phrase, details)
+    return _result(last, _pattern_as_text(panics[0].panic), phrase, details)
 
 
 def _exit_result(exited: Exit) -> CheckResult:
     """Return the CRASH for an exit without a panic, named after its status and the last error that it logged."""
-    name, phrase = _describe(exited)
+    name, phrase = _describe_exit(exited)
     if exit_status(exited) is None:  # The phrase already has the exception of a simulated node.
         return _result(exited, name, phrase)
     if error := exit_error(exited):
         phrase += f" after it logged: {message_of(error)}"
-        return _result(exited, f"{name}, {_as_name(error_pattern(error))}", phrase)
+        return _result(exited, f"{name}, {_pattern_as_text(error_pattern(error))}", phrase)
     output = exited.printed.splitlines()[-MAX_LAST_LINES:]
     return _result(exited, name, phrase, tuple(f"last output: {message_of(line.strip())}" for line in output))
 
@@ -126,12 +128,12 @@ def _result(last: Logged | Exit, name: str, phrase: str, details: tuple[str, ...
     return CheckResult(CHECK, Verdict.CRASH, f"{last.node} {phrase}", last.at_s, details, rule=name, nodes=(last.node,))
 
 
-def _as_name(pattern: str) -> str:
+def _pattern_as_text(pattern: str) -> str:
     """Return a log pattern as plain text, with "#" for each wildcard."""
     return pattern.replace(".*", "#").replace("\\", "").strip()
 
 
-def _describe(exited: Exit) -> tuple[str, str]:
+def _describe_exit(exited: Exit) -> tuple[str, str]:
     """Return a short name for the exit and a phrase for messages, such as ("SIGSEGV", "died of SIGSEGV")."""
     if isinstance(exited, ShutDown) and exited.forced:
         return "hang at a stop", f"hung at a graceful stop, and was killed after {exited.at_s - exited.since_s:.0f} s"

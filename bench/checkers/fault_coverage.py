@@ -333,8 +333,8 @@ def duplicated_writes(evidence: Evidence) -> Callable[[Operation], bool]:
     spans = {(period.since_s, period.until_s) for period in _link_periods(evidence, MessageFaults)}
 
     def may_take_effect(write: Operation) -> bool:
-        was_turned_away = write.outcome is Outcome.FAILED and not write.is_final
-        if not spans or (write.request.sequence and not was_turned_away):
+        was_rejected = write.outcome is Outcome.FAILED and not write.is_final
+        if not spans or (write.request.sequence and not was_rejected):
             return False
         # A retried or unknown operation stays in flight forever.
         ended_s = math.inf if write.outcome is Outcome.UNKNOWN or write.merged_attempts else write.completed_s

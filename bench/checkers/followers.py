@@ -9,7 +9,7 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
 from bench.core.timeline import FaultBegan, RecoveryFinished, Started, Status, Stopped
 
-SIDE_BY_SIDE_S = 0.25
+CONCURRENT_S = 0.25
 """Two nodes that serve one object within this time count as serving concurrently. A failover takes longer."""
 STARTUP_CHANGES_PER_NODE = 2
 """A new cluster may change its leader more than once, so it needs this many changes of the serving node per node."""
@@ -32,17 +32,17 @@ def followers_serve(refused: Operation, evidence: Evidence, healed_s: float) -> 
     roles = {start.node: start.role for start in evidence.records(Started)}
     same_role = (op for op in evidence.history if op.ok and roles.get(op.node) == roles.get(refused.node))
     served = [op for op in same_role if op.request.function == request.function and op.request.access == request.access]
-    for since_s, until_s in _quiet_intervals(evidence, healed_s):
+    for since_s, until_s in _fault_free_intervals(evidence, healed_s):
         within = [op for op in served if since_s <= op.invoked_s and op.completed_s <= until_s]
         if leaders := leaders_between(evidence, since_s, until_s):
             if any(op.node not in leaders for op in within):
                 return True
-        elif _served_side_by_side(within, len(roles), is_new_cluster=since_s == 0):
+        elif _served_concurrently(within, len(roles), is_new_cluster=since_s == 0):
             return True
     return False
 
 
-def _quiet_intervals(evidence: Evidence, healed_s: float) -> Iterator[tuple[float, float]]:
+def _fault_free_intervals(evidence: Evidence, healed_s: float) -> Iterator[tuple[float, float]]:
     """Yield the fault-free intervals: before any fault, each recovery phase without a stall, and from `healed_s` on."""
     yield 0.0, min(evidence.derive(_first_disturbance_s), healed_s)
     for ended in evidence.records(RecoveryFinished):
@@ -51,15 +51,15 @@ def _quiet_intervals(evidence: Evidence, healed_s: float) -> Iterator[tuple[floa
     yield healed_s, math.inf
 
 
-def _served_side_by_side(served: Sequence[Operation], node_count: int, *, is_new_cluster: bool) -> bool:
+def _served_concurrently(served: Sequence[Operation], node_count: int, *, is_new_cluster: bool) -> bool:
     """Return whether the serving node changed more often or faster than failovers can explain.
 
     This is the only evidence in a system that reports no leader.
     """
-    changes = _changes_of_node(served)
+    changes = _node_switch_gaps_s(served)
     if is_new_cluster:
         return any(len(gaps_s) >= STARTUP_CHANGES_PER_NODE * node_count for gaps_s in changes)
-    return any(len(gaps_s) > 1 or gaps_s[0] < SIDE_BY_SIDE_S for gaps_s in changes if gaps_s)
+    return any(len(gaps_s) > 1 or gaps_s[0] < CONCURRENT_S for gaps_s in changes if gaps_s)
 
 
 def leaders_between(evidence: Evidence, since_s: float, until_s: float) -> set[str]:
@@ -79,7 +79,7 @@ def _first_disturbance_s(evidence: Evidence) -> float:
     return min([*faults_s, *requests_s], default=math.inf)
 
 
-def _changes_of_node(served: Sequence[Operation]) -> list[list[float]]:
+def _node_switch_gaps_s(served: Sequence[Operation]) -> list[list[float]]:
     """Return the seconds between successive operations whose nodes differ, in one list for each object.
 
     Each node may own different objects. Writes share one list all the same, because they are retried under new names.

@@ -20,7 +20,7 @@ from typing import NamedTuple
 from bench.checkers.availability import MAX_RETRY_DELAY_S, gaps_of
 from bench.checkers.followers import leaders_between
 from bench.checkers.majorities import ROUND_TRIPS, Majority, majorities, small_latencies
-from bench.checkers.notes import causes_since_s, recent_faults, with_suggestion
+from bench.checkers.notes import causes_since_s, recent_faults, with_expected_advice
 from bench.checkers.traces.leaderships import leaderships
 from bench.checkers.waivers import Outage, waive
 from bench.core.analysis.backoff import backoff_periods
@@ -107,9 +107,9 @@ def healthy_majority_is_available(evidence: Evidence) -> list[CheckResult]:
     """
     deadline_s = evidence.settings.deadline_s
     is_traced = any(record["event"] == "membership" for trace in evidence.traces.values() for record in trace)
-    suspected, examined_s = _examine(evidence, is_traced=is_traced)
+    suspected, examined_s = _find_outages(evidence, is_traced=is_traced)
     if not any(suspected) and any(evidence.records(Probed)):
-        hidden, _ = _examine(_without_probes(evidence), is_traced=False)
+        hidden, _ = _find_outages(_without_probes(evidence), is_traced=False)
         suspected += filter(None, hidden)
     outages = [outage for outage in suspected if outage is not None]
 
@@ -117,17 +117,17 @@ def healthy_majority_is_available(evidence: Evidence) -> list[CheckResult]:
     if gaps := gaps_of(evidence):
         reason += f"; writes waited up to {gaps[0].lasted_s:.2f} s"
     if outages:
-        why_not = f"each outage is waived, or reported by {RECOVERY}"
+        why_skipped = f"each outage is waived, or reported by {RECOVERY}"
     elif suspected:
-        why_not = f"requests failed for {deadline_s:g} s, but not every healthy node was tried"
+        why_skipped = f"requests failed for {deadline_s:g} s, but not every healthy node was tried"
     elif is_traced:
-        why_not = f"it needs a majority that stays healthy for {deadline_s:g} s"
+        why_skipped = f"it needs a majority that stays healthy for {deadline_s:g} s"
     else:
-        why_not = f"it needs a majority that stays healthy and under load for {deadline_s:g} s"
-    otherwise = passed(CHECK, examined_s > 0 and not suspected, reason, why_not)
-    otherwise = replace(otherwise, details=_unchecked(evidence))
+        why_skipped = f"it needs a majority that stays healthy and under load for {deadline_s:g} s"
+    otherwise = passed(CHECK, examined_s > 0 and not suspected, reason, why_skipped)
+    otherwise = replace(otherwise, details=_describe_unchecked_periods(evidence))
 
-    results = [first_unwaived(alike, evidence, otherwise) for alike in _grouped(outages, evidence)]
+    results = [first_unwaived(alike, evidence, otherwise) for alike in _group_by_rule(outages, evidence)]
     waived = tuple(waiver for result in results for waiver in result.waived)
     violations = [replace(result, waived=()) for result in results if result.verdict.is_violation]
     first, *others = violations or [otherwise]
@@ -146,7 +146,7 @@ def _without_probes(evidence: Evidence) -> Evidence:
     is_sharded = any(evidence.records(ShardsFound))
     healthy = list(majorities(evidence))
 
-    def stays(op: Operation) -> bool:
+    def is_kept(op: Operation) -> bool:
         has_outlasted_timeout = op.completed_s - op.invoked_s > timeout_s
         if op.client in probes:
             return op.is_final and has_outlasted_timeout
@@ -155,10 +155,10 @@ def _without_probes(evidence: Evidence) -> Evidence:
         was_healthy = any(op.node in part.nodes and part.since_s <= op.invoked_s < part.until_s for part in healthy)
         return was_healthy and (has_outlasted_timeout or not is_sharded)
 
-    return replace(evidence, history=tuple(filter(stays, evidence.history)))
+    return replace(evidence, history=tuple(filter(is_kept, evidence.history)))
 
 
-def _examine(evidence: Evidence, *, is_traced: bool) -> tuple[list[Outage | None], float]:
+def _find_outages(evidence: Evidence, *, is_traced: bool) -> tuple[list[Outage | None], float]:
     """Return the outages of all healthy majorities, and the seconds in which an outage was detectable.
 
     None stands for an interval in which requests failed, but clients did not try every healthy node.
@@ -170,7 +170,7 @@ def _examine(evidence: Evidence, *, is_traced: bool) -> tuple[list[Outage | None
     for majority in majorities(evidence):
         if _awake_s(majority, evidence) <= deadline_s:
             continue
-        parts = _unhindered(majority, evidence, evidence.derive(_idle_intervals))
+        parts = _without_slowdowns(majority, evidence, evidence.derive(_idle_intervals))
         loaded = [part for part in parts if _awake_s(part, evidence) > deadline_s]
         if is_traced:
             suspected += _find_leaderless(majority, evidence)
@@ -186,7 +186,7 @@ def _awake_s(majority: Majority, evidence: Evidence) -> float:
     return awake_between(evidence.records(BenchStalled), majority.since_s, majority.until_s)
 
 
-def _grouped(outages: Sequence[Outage], evidence: Evidence) -> Iterable[list[Outage]]:
+def _group_by_rule(outages: Sequence[Outage], evidence: Evidence) -> Iterable[list[Outage]]:
     """Group the outages by kind, except those of a stalled recovery phase. Those within one deadline share a group."""
     # `service_recovers` reports the outages of a stalled recovery phase, and also says what ended them.
     unreported = [outage for outage in outages if not reaches_stalled_recovery(evidence, outage.due_s, outage.due_s)]
@@ -225,7 +225,7 @@ def service_recovers(evidence: Evidence) -> CheckResult:
     for ended in evidence.records(RecoveryFinished):
         if ended.stall is None:
             in_time_s.append(awake_between(evidence.timeline, ended.since_s, ended.at_s))
-        elif ended.outcome in OUTAGES_OF_STALLS and not _was_tried(ended, ended.stall, evidence):
+        elif ended.outcome in OUTAGES_OF_STALLS and not _is_proven_by_requests(ended, ended.stall, evidence):
             unproven.append(ended.stall)
         elif ended.outcome in (*OUTAGES_OF_STALLS, StallOutcome.SERVED_WITHOUT_DAMAGED_NODES):
             outages.append(_outage_of_recovery(ended, ended.stall, evidence))
@@ -251,7 +251,7 @@ def _verified_phrase(evidence: Evidence) -> str:
     return ", and ".join(phrases) or "responded"
 
 
-def _was_tried(ended: RecoveryFinished, stall: Stall, evidence: Evidence) -> bool:
+def _is_proven_by_requests(ended: RecoveryFinished, stall: Stall, evidence: Evidence) -> bool:
     """Return whether a stalled recovery phase sent requests shortly before `stall`, or a stalled node was down.
 
     In a system without data, the queries for the views are the requests.
@@ -290,7 +290,7 @@ def first_unwaived(outages: Iterable[Outage], evidence: Evidence, otherwise: Che
             waived.append(waiver)
         else:
             unwaived.append(outage)
-    first = _explained(unwaived[0], evidence) if unwaived else otherwise
+    first = _with_responses_and_advice(unwaived[0], evidence) if unwaived else otherwise
     later_s = sorted({round(outage.since_s) for outage in unwaived if outage.since_s > unwaived[0].due_s})
     notes = first.notes
     if later_s:
@@ -315,7 +315,7 @@ def _likely_causes(outage: Outage, evidence: Evidence) -> list[Period]:
     return sorted((period for period in of_all_nodes if period.kind not in NOT_LIVE), key=unlikeliness)
 
 
-def _explained(outage: Outage, evidence: Evidence) -> CheckResult:
+def _with_responses_and_advice(outage: Outage, evidence: Evidence) -> CheckResult:
     """Return the outage's result with the nodes' responses and, where safe, advice on declaring it `expected`."""
     causes = _likely_causes(outage, evidence)
     details = (*outage.result.details, *_responses(outage, evidence))
@@ -334,7 +334,7 @@ def _explained(outage: Outage, evidence: Evidence) -> CheckResult:
         advice = "the outage ended by itself; raise --timeout-scale only if the system is meant to be that slow"
         result = replace(result, advice=(advice,))
     limit_s = LIMIT_STEP_S * math.ceil(LIMIT_MARGIN * outage.lasted_s / LIMIT_STEP_S)
-    return with_suggestion(result, evidence, Expected(outage=limit_s, fault=causes[0].kind if causes else ""))
+    return with_expected_advice(result, evidence, Expected(outage=limit_s, fault=causes[0].kind if causes else ""))
 
 
 def _needed_restart(since_s: float, ended_s: float, evidence: Evidence) -> bool:
@@ -449,7 +449,7 @@ def _slowdowns(evidence: Evidence) -> list[Period]:
     return periods
 
 
-def _hindrances(majority: Majority, evidence: Evidence) -> Iterator[Interval]:
+def _slowed_intervals(majority: Majority, evidence: Evidence) -> Iterator[Interval]:
     """Yield the parts of the majority's interval in which a fault may have delayed responses to clients."""
     for period in evidence.derive(_slowdowns):
         since_s = max(period.since_s, majority.since_s)
@@ -470,7 +470,7 @@ def _are_followers(nodes: set[str], since_s: float, until_s: float, evidence: Ev
     return nodes.isdisjoint(leaders_between(evidence, since_s, until_s).union(traced))
 
 
-def _unchecked(evidence: Evidence) -> tuple[str, ...]:
+def _describe_unchecked_periods(evidence: Evidence) -> tuple[str, ...]:
     """Return a line for each slowdown that suspended the liveness check for long enough to hide an outage."""
     slowdowns = evidence.derive(_slowdowns)
     due = list(service_periods(evidence)) if slowdowns else []
@@ -488,12 +488,14 @@ def _unchecked(evidence: Evidence) -> tuple[str, ...]:
 def service_periods(evidence: Evidence) -> Iterator[Majority]:
     """Yield the intervals in which a healthy majority must serve the requests that it gets."""
     for majority in majorities(evidence):
-        yield from _unhindered(majority, evidence)
+        yield from _without_slowdowns(majority, evidence)
 
 
-def _unhindered(majority: Majority, evidence: Evidence, idle: Iterable[Interval] = ()) -> Iterator[Majority]:
+def _without_slowdowns(majority: Majority, evidence: Evidence, idle: Iterable[Interval] = ()) -> Iterator[Majority]:
     """Yield the parts of the majority's interval in which no fault delayed responses and clients were not `idle`."""
-    for since_s, until_s in gaps_between([*_hindrances(majority, evidence), *idle], majority.since_s, majority.until_s):
+    for since_s, until_s in gaps_between(
+        [*_slowed_intervals(majority, evidence), *idle], majority.since_s, majority.until_s
+    ):
         yield Majority(since_s, until_s, majority.nodes)
 
 

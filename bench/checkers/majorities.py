@@ -139,12 +139,14 @@ def _configurations(evidence: Evidence) -> list[Members]:
     ]
     if traced:
         return traced
-    founders = Nodes(start.node for start in evidence.records(Started)).difference(evidence.spares)
-    return list(_reported(evidence, founders)) or [Members(0.0, node, founders, Nodes()) for node in founders]
+    initial_voters = Nodes(start.node for start in evidence.records(Started)).difference(evidence.spares)
+    return list(_polled_configurations(evidence, initial_voters)) or [
+        Members(0.0, node, initial_voters, Nodes()) for node in initial_voters
+    ]
 
 
-def _reported(evidence: Evidence, founders: Nodes) -> Iterator[Members]:
-    """Yield the membership in each polled status, adding back voters (at first `founders`) never asked to leave.
+def _polled_configurations(evidence: Evidence, initial_voters: Nodes) -> Iterator[Members]:
+    """Yield the membership in each polled status, adding back voters (at first `initial_voters`) never asked to leave.
 
     A node that lists only the peers that it reaches would otherwise decide by itself that no majority exists.
     """
@@ -153,7 +155,7 @@ def _reported(evidence: Evidence, founders: Nodes) -> Iterator[Members]:
     for status in evidence.records(Status):
         if not status.voters:
             continue
-        known = last[status.node].voters if status.node in last else founders
+        known = last[status.node].voters if status.node in last else initial_voters
         dropped = known.difference(status.voters, status.learners)
         kept = {node for node in dropped if not membership.was_asked_to_leave(node, status.at_s)}
         last[status.node] = Members(status.at_s, status.node, Nodes(status.voters) | kept, Nodes(status.learners))
@@ -252,14 +254,14 @@ class _ClusterState:
         faulty_links = sorted(target for target in faulty if isinstance(target, Link))
         disconnected = [Nodes(link) for link in faulty_links]
         if self._is_sharded:  # Any two nodes may be the replicas of one shard.
-            return _connected(healthy, disconnected, max(2, len(self.names) - 1))
+            return _largest_connected(healthy, disconnected, max(2, len(self.names) - 1))
         if self._roles:
             quorum = sum(len(role) // 2 + 1 for role in self._roles)
-            group = _connected(healthy, disconnected, quorum)
+            group = _largest_connected(healthy, disconnected, quorum)
             return group if all(2 * len(group & role) > len(role) for role in self._roles) else Nodes()
         # Only voters of every configuration are considered, so size alone decides whether they are a majority.
         quorum = max(map(len, voter_sets)) // 2 + 1
-        group = _connected(healthy.intersection(*voter_sets), disconnected, quorum)
+        group = _largest_connected(healthy.intersection(*voter_sets), disconnected, quorum)
         return group if group & self._members.keys() else Nodes()
 
     def settled_s(self, nodes: Nodes, at_s: float) -> float:
@@ -272,7 +274,7 @@ class _ClusterState:
         return latest_s
 
 
-def _connected(nodes: Nodes, disconnected: Iterable[Nodes], quorum: int) -> Nodes:
+def _largest_connected(nodes: Nodes, disconnected: Iterable[Nodes], quorum: int) -> Nodes:
     """Return the largest subset without a `disconnected` pair, or an empty set if it is below `quorum`."""
     if len(nodes) < quorum:
         return Nodes()
@@ -280,5 +282,5 @@ def _connected(nodes: Nodes, disconnected: Iterable[Nodes], quorum: int) -> Node
     if not within:
         return nodes
     # One end of the first pair has to go.
-    candidates = [_connected(nodes - {end}, within, quorum) for end in sorted(within[0], reverse=True)]
+    candidates = [_largest_connected(nodes - {end}, within, quorum) for end in sorted(within[0], reverse=True)]
     return max(candidates, key=len)

@@ -41,7 +41,7 @@ from faults.kinds import Cut, DamagedFile, DiskLoss, FailedFsync, FullDisk, Powe
 from faults.links import Link, Mode
 from faults.phrases import describe_links, listed
 
-AFTERMATH_S = 5.0
+RECENT_WINDOW_S = 5.0
 """How long a fault or a log line counts as recent. Multiplied by the timeout scale."""
 HUNG_MARGIN_S = 2.0
 """A client is hung if it waits this much longer than its timeout."""
@@ -49,12 +49,12 @@ MAX_NOTES_OF_A_KIND = 3
 """The limit for notes on the bench's failures, and for those on the faults at an earlier request."""
 MAX_FAULT_NOTES = 5
 """The limit for notes on recent faults. A random schedule can have dozens."""
-MAX_CLUES = 2
+MAX_OTHER_ANOMALIES = 2
 """The limit for notes on other INVALID results."""
-TOGETHER_S = 0.2
+SIMULTANEOUS_S = 0.2
 """Equal faults that end within this time share a note."""
 HOLD_NOTE = "a cut in the mode `hold` is not a partition: the stalled proxy still accepts connections and data"
-MECHANISMS = (
+PROTOCOL_ANOMALIES = (
     Anomaly.TWO_LEADERS,
     Anomaly.DECREASING_TERM,
     Anomaly.CHANGED_INDEX,
@@ -69,9 +69,9 @@ DISK_FAULTS = (PowerLoss, FailedFsync, FullDisk)
 INTERRUPTED = re.compile(r"\bEINTR\b|[Ii]nterrupted system call")
 
 
-def aftermath_s(evidence: Evidence) -> float:
+def recent_window_s(evidence: Evidence) -> float:
     """Return the time for which a fault or a log line counts as recent in this run."""
-    return AFTERMATH_S * evidence.settings.wait_factor
+    return RECENT_WINDOW_S * evidence.settings.wait_factor
 
 
 def recent_faults(
@@ -82,7 +82,7 @@ def recent_faults(
     Faults of applications (programs from `cluster.spawn`) and their links count only `with_applications`.
     """
     periods = fault_periods(evidence.timeline) if with_applications else cluster_fault_periods(evidence)
-    since_s -= aftermath_s(evidence) + evidence.restart_s
+    since_s -= recent_window_s(evidence) + evidence.restart_s
     faults = []
     for period in with_permanent_strands(periods):
         is_recent = period.since_s <= until_s and since_s <= period.until_s
@@ -92,7 +92,9 @@ def recent_faults(
     return sorted(faults, key=lambda period: (-min(period.until_s, until_s), -period.since_s))
 
 
-def is_announced(entry: Expected, evidence: Evidence, nodes: Collection[str], since_s: float, until_s: float) -> bool:
+def has_expected_log_line(
+    entry: Expected, evidence: Evidence, nodes: Collection[str], since_s: float, until_s: float
+) -> bool:
     """Return whether one of `nodes` (any node, if empty) logged a match of `entry.log` that applies to the interval.
 
     A line no longer counts once its node has served a client well after it, or has restarted: see `Expected.until`.
@@ -109,10 +111,10 @@ def is_announced(entry: Expected, evidence: Evidence, nodes: Collection[str], si
     served_s: dict[str, float] = {}
     if lines and entry.until == "service":
         served_s = {op.node: op.invoked_s for op in evidence.history if op.ok and op.invoked_s < since_s}
-    return any(served_s.get(line.node, 0) - aftermath_s(evidence) <= line.at_s for line in lines)
+    return any(served_s.get(line.node, 0) - recent_window_s(evidence) <= line.at_s for line in lines)
 
 
-def with_suggestion(result: CheckResult, evidence: Evidence, *entries: Expected) -> CheckResult:
+def with_expected_advice(result: CheckResult, evidence: Evidence, *entries: Expected) -> CheckResult:
     """Return the result with advice to add `entries` to the system config's `expected` if the failure is by design."""
     if evidence.guarantees.get("by_design") == "nothing-else":
         return result
@@ -172,14 +174,14 @@ def with_unread_data(results: Sequence[CheckResult], evidence: Evidence) -> list
 
 
 def with_clues(results: Sequence[CheckResult]) -> list[CheckResult]:
-    """Add notes on other anomalies in `MECHANISMS` to the first INVALID result, the only one that reports show."""
-    proofs = [result for result in by_precedence(results) if result.verdict is Verdict.INVALID]
-    if not proofs:
+    """Add notes on other anomalies in `PROTOCOL_ANOMALIES` to the first INVALID result, the only one that reports show."""
+    invalid = [result for result in by_precedence(results) if result.verdict is Verdict.INVALID]
+    if not invalid:
         return list(results)
-    first, *others = proofs
-    mechanisms = set(MECHANISMS) - {first.anomaly}
-    clues = {proof.anomaly: proof for proof in reversed(others) if proof.anomaly in mechanisms}
-    notes = [f"a second finding: {clue.reason}" for clue in by_precedence(clues.values())[:MAX_CLUES]]
+    first, *others = invalid
+    noteworthy = set(PROTOCOL_ANOMALIES) - {first.anomaly}
+    by_anomaly = {other.anomaly: other for other in reversed(others) if other.anomaly in noteworthy}
+    notes = [f"a second finding: {other.reason}" for other in by_precedence(by_anomaly.values())[:MAX_OTHER_ANOMALIES]]
     return _replacing(results, first, replace(first, notes=(*notes, *first.notes)))
 
 
@@ -209,7 +211,7 @@ def causes_since_s(result: CheckResult, evidence: Evidence) -> float:
     shown_s = result.since_s or result.at_s or evidence.end_s
     if result.verdict is Verdict.INVALID:
         shown_s = last_correct_s(result, shown_s)
-    recent_since_s = shown_s - (aftermath_s(evidence) + evidence.restart_s)
+    recent_since_s = shown_s - (recent_window_s(evidence) + evidence.restart_s)
     suspected_round = likely_round(result, evidence.records(RoundEnded))
     if suspected_round is None:
         return recent_since_s
@@ -270,7 +272,7 @@ def _recent_fault_notes(result: CheckResult, evidence: Evidence, since_s: float,
 
 def _targets_in_same_state(period: Period, faults: Sequence[Period], at_s: float) -> list[Target]:
     """Return the nodes or links that had the same fault as `period` near its end, or at `at_s` if that is earlier."""
-    until_s = min(period.until_s, at_s) - TOGETHER_S
+    until_s = min(period.until_s, at_s) - SIMULTANEOUS_S
     alike = (other for other in faults if other.state == period.state)
     targets = (other.target for other in alike if other.since_s <= period.until_s and other.until_s >= until_s)
     return list(dict.fromkeys(targets))
@@ -279,7 +281,7 @@ def _targets_in_same_state(period: Period, faults: Sequence[Period], at_s: float
 def _earlier_fault_notes(result: CheckResult, evidence: Evidence, at_s: float) -> Iterator[str]:
     """Yield notes on the faults active when a lost or much older cited request was sent, and on destroyed files."""
     sent_s = last_correct_s(result, at_s)
-    if result.verdict is Verdict.INVALID and (sent_s < at_s - AFTERMATH_S or result.anomaly in LOSSES):
+    if result.verdict is Verdict.INVALID and (sent_s < at_s - RECENT_WINDOW_S or result.anomaly in LOSSES):
         still_active = active_faults(evidence, at_s)
         ended = [line for line in active_faults(evidence, sent_s) if line not in still_active]
         for line in ended[:MAX_NOTES_OF_A_KIND]:
@@ -332,10 +334,10 @@ def _event_notes(result: CheckResult, evidence: Evidence, since_s: float, at_s: 
 def _bench_notes(result: CheckResult, evidence: Evidence, since_s: float, at_s: float) -> Iterator[str]:
     """Describe the ways in which the bench, the machine or a client may have contributed."""
     # The bench notices its own failure only afterwards.
-    failures = [failure for failure in evidence.records(BenchFailed) if failure.at_s <= at_s + AFTERMATH_S]
+    failures = [failure for failure in evidence.records(BenchFailed) if failure.at_s <= at_s + RECENT_WINDOW_S]
     for failure in failures[-MAX_NOTES_OF_A_KIND:]:
         yield f"at {failure.at_s:.4f} {failure.detail}"
-    recent_s = (result.since_s or at_s) - AFTERMATH_S
+    recent_s = (result.since_s or at_s) - RECENT_WINDOW_S
     stalls = [stall for stall in evidence.records(BenchStalled) if recent_s <= stall.at_s and stall.since_s <= at_s]
     for stall in stalls[-MAX_NOTES_OF_A_KIND:]:
         yield f"until {stall.at_s:.4f} the bench {stall.phrase}"

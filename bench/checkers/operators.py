@@ -9,7 +9,7 @@ import math
 from collections.abc import Iterator, Sequence
 
 from bench.checkers.liveness import first_unwaived, recovery_deadline_s
-from bench.checkers.views import calm_periods
+from bench.checkers.views import fault_free_periods
 from bench.checkers.waivers import Outage
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Join, Leave, Operation, Transfer
@@ -30,8 +30,8 @@ def operator_requests_succeed(evidence: Evidence) -> list[CheckResult]:
         return []
     outages = []
     skipped = []
-    for attempts, lasted_s in _futile_attempts(requests, evidence):
-        if _has_missed_the_leader(attempts, evidence):
+    for attempts, lasted_s in _ineffective_attempts(requests, evidence):
+        if _went_only_to_followers(attempts, evidence):
             reason = f"the requests to {attempts[0].request.function} went only to followers, which may refuse them"
             skipped.append(CheckResult(CHECK, Verdict.SKIPPED, reason))
         else:
@@ -40,10 +40,12 @@ def operator_requests_succeed(evidence: Evidence) -> list[CheckResult]:
     return [first_unwaived(outages, evidence, by_design)] if outages else skipped[:1]
 
 
-def _futile_attempts(requests: Sequence[Operation], evidence: Evidence) -> Iterator[tuple[list[Operation], float]]:
+def _ineffective_attempts(requests: Sequence[Operation], evidence: Evidence) -> Iterator[tuple[list[Operation], float]]:
     """Yield each series of a round's admin requests that had no effect on an idle cluster in time, and its seconds."""
     writes = [(op.invoked_s, op.invoked_s) for op in evidence.history if op.request.access is Access.WRITE]
-    for (idle_s, busy_s), ended in itertools.product(calm_periods(evidence, 0.0, writes), evidence.records(RoundEnded)):
+    for (idle_s, busy_s), ended in itertools.product(
+        fault_free_periods(evidence, 0.0, writes), evidence.records(RoundEnded)
+    ):
         attempts = [op for op in requests if max(idle_s, ended.since_s) <= op.invoked_s <= min(busy_s, ended.at_s)]
         if len(attempts) < MIN_ATTEMPTS or len({op.request.function for op in attempts}) > 1:
             continue
@@ -76,8 +78,7 @@ def _outage(attempts: Sequence[Operation], lasted_s: float) -> Outage:
     return Outage(check_result, math.inf)
 
 
-def _has_missed_the_leader(attempts: Sequence[Operation], evidence: Evidence) -> bool:
-    """Return whether all attempts went to followers, which may refuse them."""
+def _went_only_to_followers(attempts: Sequence[Operation], evidence: Evidence) -> bool:
     statuses = (status for status in evidence.records(Status) if status.at_s <= attempts[-1].completed_s)
     leaders = [status.node for status in statuses if status.role == "Leader"]
     return all(op.response.redirect_to or (leaders and op.node != leaders[-1]) for op in attempts)

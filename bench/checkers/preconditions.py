@@ -37,7 +37,7 @@ class _Interval(NamedTuple):
     since_s: float
     until_s: float
 
-    def has(self, at_s: float) -> bool:
+    def contains(self, at_s: float) -> bool:
         return self.since_s <= at_s <= self.until_s
 
 
@@ -62,11 +62,11 @@ def precondition_of(result: CheckResult, evidence: Evidence, since_s: float, at_
         cited = cited[-1:]  # Only an anomaly says that the first operation matters more than the wrong response.
     during = active_at(cited[0].completed_s) if cited else ()
     plain = Precondition(faults=faults)
-    candidates = (replace(plain, requests=kind, during=during) for kind in _strictest_first(result, cited, evidence))
+    candidates = (replace(plain, requests=kind, during=during) for kind in _candidate_requests(result, cited, evidence))
     return next((candidate for candidate in candidates if _has_requests(candidate, evidence)), plain)
 
 
-def _strictest_first(result: CheckResult, cited: Sequence[Operation], evidence: Evidence) -> Iterator[Requests]:
+def _candidate_requests(result: CheckResult, cited: Sequence[Operation], evidence: Evidence) -> Iterator[Requests]:
     if cited and result.anomaly in OLD_READS:
         if _is_isolated(cited[-1].node, cited[-1].invoked_s, evidence):
             yield "isolated read"
@@ -119,9 +119,9 @@ def _may_hide_outage(precondition: Precondition, evidence: Evidence) -> bool:
 
 
 def _has_requests(precondition: Precondition, evidence: Evidence) -> bool:
-    windows = _windows(precondition, evidence)
+    windows = _fault_windows(precondition, evidence)
     writes = [op for op in evidence.history if op.request.access is Access.WRITE]
-    acknowledged = (op for op in writes if op.ok and any(window.has(op.completed_s) for window in windows))
+    acknowledged = (op for op in writes if op.ok and any(window.contains(op.completed_s) for window in windows))
     match precondition.requests:
         case "":
             return True
@@ -132,7 +132,7 @@ def _has_requests(precondition: Precondition, evidence: Evidence) -> bool:
             return any(write.completed_s <= at_risk_until_s for write in acknowledged)
         case "isolated write":
             moments = ((op.node, at_s) for op in writes for at_s in (op.invoked_s, op.completed_s))
-            within = ((node, at_s) for node, at_s in moments if any(window.has(at_s) for window in windows))
+            within = ((node, at_s) for node, at_s in moments if any(window.contains(at_s) for window in windows))
             return any(_is_isolated(node, at_s, evidence) for node, at_s in within)
         case "read":
             timeout_s = evidence.settings.client_timeout_s
@@ -144,7 +144,7 @@ def _has_requests(precondition: Precondition, evidence: Evidence) -> bool:
             )
 
 
-def _windows(precondition: Precondition, evidence: Evidence) -> set[_Interval]:
+def _fault_windows(precondition: Precondition, evidence: Evidence) -> set[_Interval]:
     """Return the intervals in which all the fault kinds in `precondition.during` were active at once."""
     periods = cluster_fault_periods(evidence)
     windows = {_Interval(0.0, evidence.end_s)}
@@ -174,7 +174,7 @@ def _reads_after(windows: set[_Interval], evidence: Evidence) -> Iterator[tuple[
             if op.request.access is Access.WRITE:
                 written_s[name] = op.completed_s if op.ok else math.inf
             is_later_read = op.request.access in READS and written_s.get(name, math.inf) <= op.invoked_s < recovery_s
-            if is_later_read and any(window.has(written_s[name]) for window in windows):
+            if is_later_read and any(window.contains(written_s[name]) for window in windows):
                 yield written_s[name], op
 
 
@@ -185,9 +185,9 @@ def _is_isolated(node: str, at_s: float, evidence: Evidence) -> bool:
         return False
     halted = {period.target for period in active if isinstance(period.fault, Pause | FailedFsync | FullDisk | None)}
     cuts = (period.nodes for period in active if isinstance(period.fault, Cut) and node in period.nodes)
-    unreached = {peer for link in cuts for peer in link if peer != node}
+    unreachable = {peer for link in cuts for peer in link if peer != node}
     members = {start.node for start in evidence.records(Started)}.difference(evidence.spares)
-    return node in halted or 2 * len(members - halted - unreached) <= len(members)
+    return node in halted or 2 * len(members - halted - unreachable) <= len(members)
 
 
 # Outages
@@ -197,11 +197,11 @@ def _has_served_load(precondition: Precondition, windows: set[_Interval], eviden
     """Return whether a request succeeded in one of the fault `windows`, and no window ended during a long stall."""
     requests = _requests_of_load(precondition, evidence)
     for stall, window in itertools.product(_stalls(requests, evidence), windows):
-        is_cut_short = stall.has(window.until_s)
+        is_cut_short = stall.contains(window.until_s)
         if is_cut_short and window.until_s - max(stall.since_s, window.since_s) > precondition.deadline_s / 2:
             return False
     served = (op for op in requests if op.is_final)
-    return any(window.has(op.invoked_s) and window.has(op.completed_s) for op in served for window in windows)
+    return any(window.contains(op.invoked_s) and window.contains(op.completed_s) for op in served for window in windows)
 
 
 def _requests_of_load(precondition: Precondition, evidence: Evidence) -> list[Operation]:

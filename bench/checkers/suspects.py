@@ -44,10 +44,10 @@ LOSSES = (Anomaly.LOST_WRITE, Anomaly.LOST_OR_STALE, Anomaly.LOST_MESSAGE)
 OLD_READS = (Anomaly.STALE_READ, Anomaly.NON_MONOTONIC_READ)
 """The anomalies in which the cluster still has the data, so that the cause is on the read path."""
 DISK_DAMAGE = (DiskLoss, DamagedFile, FailedFsync, FullDisk)
-GRAVER_THAN_A_CUT = (*DISK_DAMAGE, PowerLoss, Stop, Strand, Pause, SlowDisk, ClockJump)
-GRAVEST_FIRST = (*GRAVER_THAN_A_CUT, Cut, Fault)
+SEVERE_FAULTS = (*DISK_DAMAGE, PowerLoss, Stop, Strand, Pause, SlowDisk, ClockJump)
+FAULTS_BY_SEVERITY = (*SEVERE_FAULTS, Cut, Fault)
 """The fault classes, likeliest cause first."""
-JUST_S = 3.0
+RECENT_S = 3.0
 """A node's event counts as recent within this time of an operation."""
 
 
@@ -93,8 +93,8 @@ def _lacked_majority(node: str, since_s: float, until_s: float, evidence: Eviden
     periods = fault_periods(evidence.timeline)
     lasting = (period for period in periods if period.since_s <= since_s and until_s <= period.until_s)
     cuts = (period for period in lasting if isinstance(period.fault, Cut) and not period.fault.port)
-    unreached = {peer for period in cuts if node in period.nodes for peer in period.nodes} - {node}
-    return bool(nodes) and 2 * len(nodes - unreached) <= len(nodes)
+    unreachable = {peer for period in cuts if node in period.nodes for peer in period.nodes} - {node}
+    return bool(nodes) and 2 * len(nodes - unreachable) <= len(nodes)
 
 
 def _relative_to(op: Operation, at_s: float) -> str:
@@ -110,14 +110,14 @@ def _recoveries_around(op: Operation, evidence: Evidence) -> list[tuple[float, s
     for period in fault_periods(evidence.timeline):
         if isinstance(period.fault, Pause) and period.target == op.node:
             recoveries.append((period.until_s, "resumed from a pause"))
-    return [(at_s, phrase) for at_s, phrase in recoveries if op.invoked_s - JUST_S <= at_s <= op.completed_s]
+    return [(at_s, phrase) for at_s, phrase in recoveries if op.invoked_s - RECENT_S <= at_s <= op.completed_s]
 
 
 def _role_changes_around(op: Operation, evidence: Evidence) -> Iterator[tuple[float, str]]:
     """Yield (time, phrase) whenever the operation's node gained or lost leadership close to the operation."""
     statuses = (status for status in evidence.records(Status) if status.node == op.node and not status.key)
     for before, after in itertools.pairwise(statuses):
-        if not op.invoked_s - JUST_S <= after.at_s <= op.completed_s + STATUS_LAG_S:
+        if not op.invoked_s - RECENT_S <= after.at_s <= op.completed_s + STATUS_LAG_S:
             continue
         if after.role == "Leader" and (before.role, before.term) != (after.role, after.term):
             yield after.at_s, f"became leader (term {after.term})" if after.term else "became the leader"
@@ -145,22 +145,22 @@ def signature_of(result: CheckResult, evidence: Evidence, since_s: float, at_s: 
     if result.verdict is Verdict.FAILED:
         return known
     cited = cited_operations(result, evidence) if result.anomaly in OLD_READS else []
-    place = _place_of(cited[0], cited[-1], evidence) if cited else known.place
+    place = _connectivity_of(cited[0], cited[-1], evidence) if cited else known.place
     lost = cited_operations(result, evidence) if result.anomaly in LOSSES else []
     is_outage = result.verdict is Verdict.OUTAGE
-    own = _own_faults(result, evidence) if is_outage else []
+    own = _primary_faults(result, evidence) if is_outage else []
     suspects = without_bystanders(result, evidence) if is_outage else evidence
     periods = with_permanent_strands(cluster_fault_periods(suspects))
     around = [period for period in periods if period.overlaps(since_s, at_s)]
 
     def unlikeliness(period: Period) -> tuple[bool, bool, int, bool]:
-        is_own = period.fault in own
+        is_primary = period.fault in own
         has_lasted = is_outage and period.until_s >= at_s
-        rank = next(rank for rank, kind in enumerate(GRAVEST_FIRST) if isinstance(period.fault, kind))
+        rank = next(rank for rank, kind in enumerate(FAULTS_BY_SEVERITY) if isinstance(period.fault, kind))
         is_too_early = bool(lost) and _is_earlier_power_loss_elsewhere(period, lost[0])
         if is_too_early:
-            rank = GRAVEST_FIRST.index(Stop)
-        return not is_own, not is_own and not has_lasted, rank, is_too_early
+            rank = FAULTS_BY_SEVERITY.index(Stop)
+        return not is_primary, not is_primary and not has_lasted, rank, is_too_early
 
     kinds = dict.fromkeys(period.kind for period in sorted(around, key=unlikeliness))
     return FailureSignature(known.symptom, place, tuple(kinds))
@@ -171,7 +171,7 @@ def _is_earlier_power_loss_elsewhere(period: Period, write: Operation) -> bool:
     return isinstance(period.fault, PowerLoss) and period.until_s < write.invoked_s and period.target != write.node
 
 
-def _place_of(missed: Operation, read: Operation, evidence: Evidence) -> str:
+def _connectivity_of(missed: Operation, read: Operation, evidence: Evidence) -> str:
     """Return ISOLATED if the read's node was cut off from a majority at `missed` or at `read`, else CONNECTED.
 
     `missed` is the earlier operation whose value the read should have reflected.
@@ -180,7 +180,7 @@ def _place_of(missed: Operation, read: Operation, evidence: Evidence) -> str:
     return ISOLATED if any(_lacked_majority(read.node, at_s, at_s, evidence) for at_s in moments_s) else CONNECTED
 
 
-def _own_faults(outage: CheckResult, evidence: Evidence) -> list[Fault]:
+def _primary_faults(outage: CheckResult, evidence: Evidence) -> list[Fault]:
     """Return the grave faults that the outage's round requires or, if none is required, the disk and clock faults.
 
     The cluster often serves after such a fault, until a cut makes the majority depend on the harmed node.
@@ -190,7 +190,7 @@ def _own_faults(outage: CheckResult, evidence: Evidence) -> list[Fault]:
     periods = cluster_fault_periods(evidence)
     faults = [period.fault for period in periods if period.overlaps(since_s, outage.at_s or evidence.end_s)]
     if executed and executed.needs:
-        return [fault for fault in faults if isinstance(fault, GRAVER_THAN_A_CUT) and fault.kind in executed.needs]
+        return [fault for fault in faults if isinstance(fault, SEVERE_FAULTS) and fault.kind in executed.needs]
     return [fault for fault in faults if isinstance(fault, (*DISK_DAMAGE, ClockJump))]
 
 
@@ -205,10 +205,10 @@ def without_bystanders(result: CheckResult, evidence: Evidence) -> Evidence:
         return evidence
     # One suspect link keeps its whole fault. Otherwise an isolation would read as the cut of that link.
     suspects = {(period.since_s, id(period.fault)) for period in causes}
-    cleared = [period for period in periods if (period.since_s, id(period.fault)) not in suspects]
-    if not cleared:
+    unrelated = [period for period in periods if (period.since_s, id(period.fault)) not in suspects]
+    if not unrelated:
         return evidence
-    return replace(evidence, timeline=tuple(_without(cleared, evidence)))
+    return replace(evidence, timeline=tuple(_timeline_without(unrelated, evidence)))
 
 
 def _causes_of_stale_read(cited: list[Operation], periods: list[Period], evidence: Evidence) -> list[Period]:
@@ -238,13 +238,13 @@ def _causes_of_outage(outage: CheckResult, since_s: float, periods: list[Period]
     all_served_s = min((served_s.get(node, 0.0) for node in outage.nodes), default=0.0)
     if not any(period.overlaps(all_served_s, since_s) for period in periods):
         return periods
-    own = _own_faults(outage, evidence)
+    own = _primary_faults(outage, evidence)
     return [period for period in periods if period.until_s >= all_served_s or period.fault in own or period.is_instant]
 
 
-def _without(cleared: list[Period], evidence: Evidence) -> Iterator[Record]:
+def _timeline_without(unrelated: list[Period], evidence: Evidence) -> Iterator[Record]:
     """Yield the timeline without these periods of faults, and without their triggers and effects on disks."""
-    starts: set[tuple[float, Target]] = {(period.since_s, period.target) for period in cleared}
+    starts: set[tuple[float, Target]] = {(period.since_s, period.target) for period in unrelated}
     began_s: dict[int, float] = {}
     for record in evidence.timeline:
         if isinstance(record, FaultBegan | FaultEnded):
@@ -253,7 +253,7 @@ def _without(cleared: list[Period], evidence: Evidence) -> Iterator[Record]:
             if targets:
                 yield structs.replace(record, targets=targets)
         elif isinstance(record, Triggered | UnsyncedDataLost):
-            own = (period for period in cleared if period.target == record.node)
+            own = (period for period in unrelated if period.target == record.node)
             if not any(period.overlaps(record.at_s, record.at_s + STATUS_LAG_S) for period in own):
                 yield record
         else:

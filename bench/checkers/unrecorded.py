@@ -35,8 +35,8 @@ def unless_explained(
 
     `check_again(predicate)` repeats the check without the key states that match, or returns None if it cannot.
     """
-    shown_s = math.inf if violation.at_s is None else violation.at_s
-    if shown_s <= writes.first_s:
+    detected_s = math.inf if violation.at_s is None else violation.at_s
+    if detected_s <= writes.first_s:
         return violation
     waivers: dict[KeyState, str] = {}
 
@@ -44,17 +44,17 @@ def unless_explained(
         waivers[state] = waive(state, evidence)
         return bool(waivers[state])
 
-    earlier = writes.until(shown_s)
+    earlier = writes.until(detected_s)
     rest = check_again(is_waived)
     if rest is None:
-        return _in_doubt(violation, earlier, RECORD)
+        return _as_unproven(violation, earlier, RECORD)
     if rest.verdict.is_violation:
         proof = check_again(lambda state: is_waived(state) or writes.may_explain(state))
         if proof is not None and proof.verdict.is_violation:
             note = f"other clients sent {_summary(earlier)}, which cannot explain this"
             rest = replace(proof, notes=(*proof.notes, note)) if earlier else proof
         else:
-            rest = _in_doubt(rest, writes.until(rest.at_s or math.inf), DECLARE)
+            rest = _as_unproven(rest, writes.until(rest.at_s or math.inf), DECLARE)
     elif rest.verdict is Verdict.UNKNOWN:  # Their keys were not read back.
         rest = replace(
             rest, verdict=Verdict.SKIPPED, reason="other clients wrote some keys last; the rest show no violation"
@@ -70,7 +70,7 @@ def with_advice_on_requests(result: CheckResult, evidence: Evidence) -> CheckRes
     return result
 
 
-def _in_doubt(violation: CheckResult, requests: list[UnrecordedRequest], advice: str) -> CheckResult:
+def _as_unproven(violation: CheckResult, requests: list[UnrecordedRequest], advice: str) -> CheckResult:
     reason = f"{violation.reason}; this is unproven, because other clients sent {_summary(requests)}; {advice}"
     return replace(violation, verdict=Verdict.ERROR, reason=reason)
 

@@ -39,13 +39,15 @@ def views_converge(evidence: Evidence) -> list[CheckResult]:
         return []
     admin = [(op.invoked_s, op.completed_s) for op in evidence.history if op.request.access is Access.ADMIN]
     outages = [
-        outage for calm in calm_periods(evidence, ready.at_s, admin) for outage in _outages(evidence, ready, *calm)
+        outage
+        for calm in fault_free_periods(evidence, ready.at_s, admin)
+        for outage in _outages(evidence, ready, *calm)
     ]
     result = first_unwaived(outages, evidence, CheckResult(CHECK, Verdict.SKIPPED, "the views differed by design"))
-    return [result] if outages else _undecided(evidence)
+    return [result] if outages else _final_disagreement(evidence)
 
 
-def _undecided(evidence: Evidence) -> list[CheckResult]:
+def _final_disagreement(evidence: Evidence) -> list[CheckResult]:
     """Report as SKIPPED a lasting disagreement at the end of a healed run that had no recovery phase."""
     end_s = evidence.end_s
     if any(evidence.records(RecoveryBegan)) or active_faults(evidence, end_s):
@@ -57,7 +59,7 @@ def _undecided(evidence: Evidence) -> list[CheckResult]:
     return [CheckResult(CHECK, Verdict.SKIPPED, reason)] if lasting else []
 
 
-def calm_periods(evidence: Evidence, since_s: float, also_busy: Iterable[Interval]) -> Iterator[Interval]:
+def fault_free_periods(evidence: Evidence, since_s: float, also_busy: Iterable[Interval]) -> Iterator[Interval]:
     """Yield the intervals without faults, restarts or `also_busy` that are longer than the recovery deadline."""
     faults = with_permanent_strands(cluster_fault_periods(evidence))
     periods = (*faults, *backoff_periods(evidence.timeline), *stall_periods(evidence))
@@ -72,7 +74,7 @@ def _outages(evidence: Evidence, ready: Ready, calm_since_s: float, calm_until_s
     """Yield an outage for each disagreement of views that outlasted the recovery deadline in this fault-free period."""
     members = Membership.of(evidence.until(calm_until_s)).with_clients
     polls = [polled for polled in evidence.records(ViewsPolled) if polled.at_s <= calm_until_s]
-    for split_s, agreed_s in _splits(polls, members):
+    for split_s, agreed_s in _disagreement_intervals(polls, members):
         since_s = max(split_s, calm_since_s)
         until_s = min(agreed_s, calm_until_s)
         due_s = since_s + recovery_deadline_s(evidence.settings)
@@ -88,7 +90,7 @@ def _outages(evidence: Evidence, ready: Ready, calm_since_s: float, calm_until_s
         yield Outage(replace(result, nodes=nodes, since_s=since_s, signature=liveness.SPLIT_VIEWS), agreed_s - since_s)
 
 
-def _splits(polls: Sequence[ViewsPolled], members: Sequence[str]) -> Iterator[Interval]:
+def _disagreement_intervals(polls: Sequence[ViewsPolled], members: Sequence[str]) -> Iterator[Interval]:
     """Yield the intervals in which the members' polled views disagreed. The last interval may end at infinity."""
     split_s = None
     for polled in polls:

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Any, Literal, NamedTuple
 
 from bench.checkers.logs import BUG_LINES, FAILED_ASSERTION, IO_ERROR, PROGRAMMING_ERROR, LogPatterns, last_error
-from bench.checkers.notes import aftermath_s, is_announced, recent_faults
+from bench.checkers.notes import has_expected_log_line, recent_faults, recent_window_s
 from bench.core.analysis.membership import Membership
 from bench.core.analysis.other_clients import stop_requests, unrecorded_writes
 from bench.core.analysis.periods import Period, fault_periods, process_start_s
@@ -138,7 +138,7 @@ def _disk_error(crash: CrashEvent, evidence: Evidence) -> str:
     for period in _faults_that_hit(crash, evidence):
         # Only a process that has run during the fault may still fail after it.
         has_run = process_start_s(crash.record, evidence) < period.until_s
-        is_recent = crash.began_s <= period.until_s + aftermath_s(evidence)
+        is_recent = crash.began_s <= period.until_s + recent_window_s(evidence)
         if isinstance(period.fault, FullDisk | FailedFsync) and has_run and is_recent:
             return f"{crash.node} exited after {period.kind}"
     return ""
@@ -153,7 +153,7 @@ def _names_io_error(crash: CrashEvent, evidence: Evidence) -> bool:
         # Rust and Java name the cause on a later line, and Go repeats a logged panic without it.
         return any(line.at_s >= record.at_s - (LATE_LINES_S if line.panic else 0) for line in errors)
     # A crash report can take seconds, and push the error out of the output that an exit keeps.
-    since_s = crash.began_s - aftermath_s(evidence)
+    since_s = crash.began_s - recent_window_s(evidence)
     return any(line.at_s >= since_s for line in errors) or IO_ERROR.search(record.printed) is not None
 
 
@@ -165,7 +165,7 @@ def _damaged_files(crash: CrashEvent, evidence: Evidence) -> str:
         return ""
     last = losses[-1]
     is_disk_intact = isinstance(last, DiskLoss) and not last.without
-    settled_s = process_start_s(crash.record, evidence) + aftermath_s(evidence)
+    settled_s = process_start_s(crash.record, evidence) + recent_window_s(evidence)
     if is_disk_intact or has_served(crash.node, settled_s, crash.record.at_s, evidence):
         return ""
     return f"{crash.node} exited after {last.kind}"
@@ -290,7 +290,7 @@ def _has_logged(entry: Expected, exited: Exit, evidence: Evidence) -> bool:
     error = LogPatterns().search(exit_error(exited), [entry.log])
     if error and error.expected:
         return True
-    return is_announced(entry, evidence, [exited.node], exited.at_s, exited.at_s + LATE_LINES_S)
+    return has_expected_log_line(entry, evidence, [exited.node], exited.at_s, exited.at_s + LATE_LINES_S)
 
 
 def _declared_outage(outage: Outage, evidence: Evidence) -> str:
@@ -304,7 +304,7 @@ def _declared_outage(outage: Outage, evidence: Evidence) -> str:
         interval = (outage.since_s, outage.due_s)
         if entry.until == "restart" and recovery and recovery.outcome is StallOutcome.RESTART_DID_NOT_HELP:
             interval = (recovery.at_s, recovery.at_s)  # The restart has voided the earlier lines.
-        if is_announced(entry, evidence, outage.result.nodes, *interval):
+        if has_expected_log_line(entry, evidence, outage.result.nodes, *interval):
             return str(entry)
     return ""
 

@@ -167,7 +167,7 @@ def entries_keep_their_positions(evidence: Evidence) -> CheckResult:
         return min(found, key=lambda result: result.at_s or 0.0)
     if reordering := next(log.reorderings(), None):  # Last, because a lost tail also makes positions go back.
         return reordering
-    count = len(log.at)
+    count = len(log.claims_at)
     return passed(
         POSITIONS_CHECK, count, f"all responses agree on {counted(count, 'position')}", "no response has a position"
     )
@@ -181,14 +181,14 @@ class _Log:
         self._appends = appends_by_value(history)
         self._duplicated = duplicated_writes(evidence)
         self._reads = [op for op in history if entries_of(op)]
-        self.at: dict[int, list[ObservedEntry]] = defaultdict(list)
+        self.claims_at: dict[int, list[ObservedEntry]] = defaultdict(list)
         """The claims about each position that has an entry, oldest first."""
-        self._places: dict[str | None, dict[int, ObservedEntry]] = defaultdict(dict)
+        self._positions_of: dict[str | None, dict[int, ObservedEntry]] = defaultdict(dict)
         """The first claim of each value at each of its positions."""
         for op in history:
             for claim in _claims_of(op):
-                self.at[claim.position].append(claim)
-                self._places[claim.value].setdefault(claim.position, claim)
+                self.claims_at[claim.position].append(claim)
+                self._positions_of[claim.value].setdefault(claim.position, claim)
 
     def reversals(self) -> Iterator[CheckResult]:
         """Yield a violation for each entry that a read returned out of order, or from before the requested position."""
@@ -202,7 +202,7 @@ class _Log:
 
     def conflicts(self) -> Iterator[CheckResult]:
         """Yield a violation for each log position on whose entry two responses disagree."""
-        positions = sorted(self.at)
+        positions = sorted(self.claims_at)
         passed_over: dict[int, list[ObservedEntry]] = defaultdict(list)
         for read in self._reads:
             first = bisect.bisect_left(positions, start_of(read))
@@ -211,7 +211,7 @@ class _Log:
             for position in set(positions[first:end]) - returned:
                 passed_over[position].append(ObservedEntry(read, position, None))
         for position in positions:
-            claims = self.at[position] + passed_over.get(position, [])
+            claims = self.claims_at[position] + passed_over.get(position, [])
             if len({claim.value for claim in claims}) > 1:
                 yield self._conflict(sorted(claims, key=lambda claim: claim.op.completed_s))
 
@@ -228,19 +228,21 @@ class _Log:
         other = next(claim for claim in claims if claim.value != first.value)
         if not gone:
             return self._result("skipped" if other.value is None else "diverged", first, other, claims)
-        if elsewhere := [claim for claim in self._places[first.value].values() if claim.position != first.position]:
+        if elsewhere := [
+            claim for claim in self._positions_of[first.value].values() if claim.position != first.position
+        ]:
             return self._result("moved", first, elsewhere[0], claims)
         return self._result("lost", first, other, claims)
 
     def copies(self) -> Iterator[CheckResult]:
         """Yield a violation for each value seen at more positions than it has appends that may have succeeded."""
-        for value, places in self._places.items():
+        for value, places in self._positions_of.items():
             appends = self._appends.get(value or "", [])
             sent = [op for op in appends if op.outcome is not Outcome.FAILED]
             if not sent or len(places) <= len(sent) or any(self._duplicated(op) for op in appends):
                 continue
             first, *_, last = places.values()
-            claims = [claim for position in places for claim in self.at[position]]
+            claims = [claim for position in places for claim in self.claims_at[position]]
             read_at = {claim.position for claim in claims if claim.value == value and claim.is_read}
             is_duplicated = len(read_at) > len(sent) and all(claim.value == value for claim in claims)
             yield self._result("duplicated" if is_duplicated else "moved", first, last, claims)
@@ -249,7 +251,7 @@ class _Log:
         """Yield a violation wherever the log has a client's successive acknowledged appends in reverse order."""
         latest: dict[tuple[int, str], tuple[Operation, ObservedEntry]] = {}
         for value, (append, *repeats) in self._appends.items():
-            places = self._places.get(value, {})
+            places = self._positions_of.get(value, {})
             if not append.ok or repeats or len(places) != 1:
                 continue
             (claim,) = places.values()

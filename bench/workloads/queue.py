@@ -91,7 +91,7 @@ class _Messages:
         """The dequeues and takes that found the queue empty."""
         self.unknown: dict[str, list[Operation]] = {"dequeue": [], "take": []}
         """The dequeues and takes of unknown outcome, by function."""
-        self.returned: list[Operation] = []
+        self.redelivered: list[Operation] = []
         """The takes whose message was not confirmed and was redelivered."""
         for op in sorted(history, key=lambda op: op.completed_s):
             self._add(op)
@@ -114,7 +114,7 @@ class _Messages:
         message = str(op.value)
         deliveries = self.deliveries[message]
         if deliveries and not self.removals[message]:
-            self.returned.append(deliveries[-1])
+            self.redelivered.append(deliveries[-1])
         deliveries.append(op)
         if op.request.function == "dequeue":
             self.removals[message].append(op)
@@ -148,7 +148,7 @@ class _Messages:
 
         A redelivery is overdue once a message that was taken later has been redelivered.
         """
-        due_s = max((op.invoked_s for op in self.returned), default=-math.inf)
+        due_s = max((op.invoked_s for op in self.redelivered), default=-math.inf)
         held = {message for message, deliveries in self.deliveries.items() if deliveries[-1].completed_s > due_s}
         lost = [op for op in self.unexplained() if _message(op) not in held]
         # Each later take of unknown outcome may hold one more message.
@@ -183,7 +183,7 @@ def _generator(dequeue: Dequeue, client: int, rng: Random) -> OpGenerator:
             yield Confirm(delivery.value)
 
 
-def _unread(dequeue: Dequeue, evidence: Evidence, nodes: Collection[str], since_s: float) -> list[Dequeue]:
+def _next_drain_request(dequeue: Dequeue, evidence: Evidence, nodes: Collection[str], since_s: float) -> list[Dequeue]:
     """Return a list with the next request to drain the queue from `since_s` on, or [] once it is drained.
 
     It is drained once one of `nodes` has delivered a message and then been empty, and no message is still awaited.
@@ -231,7 +231,7 @@ def no_message_is_lost(evidence: Evidence) -> CheckResult:
     total = counted(len(acknowledged), "acknowledged message")
     missing = messages.missing()
     if not missing:
-        reason = f"{total}, all dequeued; {len(messages.returned)} abandoned and returned"
+        reason = f"{total}, all dequeued; {len(messages.redelivered)} abandoned and returned"
         return CheckResult(check, Verdict.VALID, reason)
 
     last_deliveries = [deliveries[-1] for deliveries in messages.deliveries.values()]
@@ -313,7 +313,7 @@ def _workload(dequeue: Dequeue, *more_needs: str) -> Workload:
         name="queue",
         generator=partial(_generator, dequeue),
         needs=("enqueue", dequeue.function, *more_needs),
-        unread=partial(_unread, dequeue),
+        unread=partial(_next_drain_request, dequeue),
         next_read=partial(_next_read, dequeue),
         reads_consume=True,
         write=lambda name, text: Enqueue(f"{name}={text}"),

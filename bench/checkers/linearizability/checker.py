@@ -52,18 +52,18 @@ class Budget:
 class Counterexample:
     """The shortest non-linearizable prefix of one object's calls. It ends with the completion of `call`."""
 
-    def __init__(self, name: str, part: ObjectHistory, stuck: DeadEnd) -> None:
+    def __init__(self, name: str, part: ObjectHistory, dead_end: DeadEnd) -> None:
         self.part = name
-        call = part.calls[stuck.position]
+        call = part.calls[dead_end.position]
         self.call = call
-        self.completed = stuck.position + 1
+        self.completed = dead_end.position + 1
         """The number of completed calls in the prefix, including `call`."""
-        others = (*part.calls[: stuck.position], *part.calls[self.completed :])
+        others = (*part.calls[: dead_end.position], *part.calls[self.completed :])
         begun = (other for other in others if other.invoked_s <= call.completed_s)
         self.overlapping = tuple(other for other in begun if not other.known or other.completed_s >= call.invoked_s)
-        self.order = part.in_order(stuck.order)
+        self.order = part.in_order(dead_end.order)
         """The longest legal order found without `call`."""
-        self.state = stuck.state
+        self.state = dead_end.state
         """The model's state after `order`."""
         self.legal_responses: list[tuple[Call, tuple[Any, ...]]] = []
         """Each read among `call` and `overlapping`, with the values that it could have returned given `order`."""

@@ -29,7 +29,7 @@ def check_in_one_pass(calls: Sequence[Call], model: Model) -> LinearizabilityRes
     """Return the result for a set or a counter, or None if the calls need a search, as those with `remove` do."""
     if model not in (set_model, counter) or why_malformed(calls, model):
         return None
-    if not all(_fits(call, model) for call in calls):
+    if not all(_is_supported(call, model) for call in calls):
         return None
     find_violations = _counter_violations if model is counter else _set_violations
     find_covered = _covered_changes if model is counter else _covered_adds
@@ -80,7 +80,7 @@ def _describe_coverage(calls: Sequence[Call], covered: Sequence[Call]) -> str:
     return ", ".join(phrases)
 
 
-def _fits(call: Call, model: Model) -> bool:
+def _is_supported(call: Call, model: Model) -> bool:
     """Return whether the one-pass check supports the call: a well-typed read, or an add or dec without a result."""
     if call.function in READS:
         if model is counter:

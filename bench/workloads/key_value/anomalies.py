@@ -33,7 +33,7 @@ NOT_DEFINITE = (
 )
 
 
-def name_wrong_read(
+def classify_wrong_read(
     check: str,
     evidence: Evidence,
     history: KeyHistory,
@@ -75,16 +75,16 @@ class _WrongRead:
         self.sources = history.effects.get(read.value, [])
         """The writes that may have left the value."""
         self._earlier = [other for other in history.reads if other.completed_s < self._read.invoked_s]
-        self._first_seen = next((other for other in self._earlier if other.value == read.value), None)
+        self._first_read = next((other for other in self._earlier if other.value == read.value), None)
         """The first earlier read of the same value."""
 
     def overwrite(self) -> Effect | None:
         """Return the last write acknowledged before this read, if it overwrote the value after a client saw it."""
         before = [effect for effect in self._history.acknowledged if effect.write.completed_s < self._read.invoked_s]
-        if self._first_seen is None or not before:
+        if self._first_read is None or not before:
             return None
         last = before[-1]
-        if last.write.invoked_s > self._first_seen.completed_s and last.value != self._read.value:
+        if last.write.invoked_s > self._first_read.completed_s and last.value != self._read.value:
             return last
         return None
 
@@ -118,11 +118,11 @@ class _WrongRead:
         The evidence is a later log index or, without indexes, that the write was still pending and its value stayed.
         """
         source = self._only_source()
-        seen = self._first_seen
-        if source is None or seen is None:
+        first_read = self._first_read
+        if source is None or first_read is None:
             return None
-        if self._read.modify_index and seen.modify_index:
-            is_later = self._read.modify_index > seen.modify_index
+        if self._read.modify_index and first_read.modify_index:
+            is_later = self._read.modify_index > first_read.modify_index
             is_repeated = is_later and self._read.modify_index != overwrite.log_index  # That index has one write.
         else:
             was_pending = not source.acknowledged or source.write.completed_s > overwrite.write.invoked_s
@@ -131,11 +131,11 @@ class _WrongRead:
         if not is_repeated:
             return None
         clause = f" again, after {overwrite.write.node} had acknowledged its overwrite"
-        return self._result(Anomaly.DUPLICATE_WRITE, clause, source.write, seen, overwrite.write)
+        return self._result(Anomaly.DUPLICATE_WRITE, clause, source.write, first_read, overwrite.write)
 
     def as_non_monotonic_read(self) -> CheckResult | None:
         """Return a violation if the key reverted to a previously read value, or to being absent."""
-        is_older_state = self._first_seen is not None or self._read.value is None
+        is_older_state = self._first_read is not None or self._read.value is None
         if not is_older_state or not self._earlier:
             return None
         previous = self._earlier[-1]
@@ -185,11 +185,11 @@ class _MissedWrite:
         """Each node's last read. If there are final reads, only those count."""
         later_values = {value for write, value in history.writes if write.invoked_s > missed.write.completed_s}
         self._newer_values = {missed.value, *later_values} - {read.value}
-        self._lacking = self._find_lacking()
-        self._having = sorted(node for node, last in self._last.items() if last.value in self._newer_values)
+        self._outdated_nodes = self._find_outdated_nodes()
+        self._current_nodes = sorted(node for node, last in self._last.items() if last.value in self._newer_values)
         """The nodes that end with the missed value or a later one."""
 
-    def _find_lacking(self) -> list[str]:
+    def _find_outdated_nodes(self) -> list[str]:
         """Return the nodes whose last read has the outdated value, or none if a client wrote that value again."""
         sources = self._history.effects.get(self._read.value, ())
         if any(source.write.invoked_s > self._read.completed_s for source in sources):
@@ -199,9 +199,9 @@ class _MissedWrite:
     def as_lost_write(self, evidence: Evidence) -> CheckResult | None:
         """Return a violation if the key's last read still has the outdated value, and no node has a newer value."""
         write = self._missed.write
-        if self._having or self._later[-1].node not in self._lacking:
+        if self._current_nodes or self._later[-1].node not in self._outdated_nodes:
             return None
-        if self._final or write.node in self._lacking:
+        if self._final or write.node in self._outdated_nodes:
             anomaly = Anomaly.LOST_WRITE
         elif _was_kept_behind(self._read, write, evidence) and not _may_have_lost(
             write, self._read.completed_s, evidence
@@ -221,9 +221,9 @@ class _MissedWrite:
     def as_diverged_replicas(self) -> CheckResult | None:
         """Return a violation if the read's node keeps the outdated value, while other nodes have a newer value."""
         write = self._missed.write
-        if not self._having or self._read.node not in self._lacking or self._may_be_late():
+        if not self._current_nodes or self._read.node not in self._outdated_nodes or self._may_be_late():
             return None
-        reason = f"{self._contradiction()} to the end, unlike {listed(self._having)}"
+        reason = f"{self._contradiction()} to the end, unlike {listed(self._current_nodes)}"
         confirmation = self._last_confirmation()
         cited = (
             [write, confirmation, self._read]
@@ -281,7 +281,7 @@ class _MissedWrite:
         key = self._history.key
         change = f"the deletion of {key}" if value is None else f"{key} = {shown_value(value)}"
         acknowledged = f"{change} was acknowledged by {write.node} at {write.completed_s:.4f}"
-        return f"{acknowledged}, but {listed(self._lacking)} read {shown_value(self._read.value)}"
+        return f"{acknowledged}, but {listed(self._outdated_nodes)} read {shown_value(self._read.value)}"
 
 
 def _reads_since(since_s: float, history: KeyHistory, wrong: Operation, replicas: Replicas) -> list[Operation]:

@@ -21,7 +21,7 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request
 from bench.core.timeline import Converged, FaultBegan, RecoveryFinished, RoundEnded, UserCommand
 from bench.core.verdict import Anomaly, CheckResult, Verdict, by_precedence
-from bench.workloads.key_value.anomalies import name_wrong_read
+from bench.workloads.key_value.anomalies import classify_wrong_read
 from bench.workloads.key_value.histories import Effect, KeyHistory, Replicas, key_histories
 from bench.workloads.key_value.requests import Cas, Delete, Freshness, Get, GetAll, WriteRequest
 from faults.phrases import counted, listed
@@ -131,7 +131,7 @@ def wrong_reads(check: str, evidence: Evidence) -> list[CheckResult]:
         if first_miss is None:
             continue
         missed, read = first_miss
-        if result := name_wrong_read(check, evidence, history, read, missed, recovery_s):
+        if result := classify_wrong_read(check, evidence, history, read, missed, recovery_s):
             results.append(result)
     return by_precedence(results)
 

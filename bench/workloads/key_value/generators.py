@@ -23,7 +23,7 @@ from bench.workloads.key_value.requests import (
 
 PADDING_BYTES = (0,) * 17 + (300, 1500, 6000)
 """Most values are far smaller than the message and link limits; a few exceed them."""
-PER_KEY = 40
+STEPS_PER_KEY = 40
 """The number of steps after which a client moves to a new list, counter or set, to bound their size."""
 GROUPS = 8
 """Each `bulk` client cycles through this many groups of keys."""
@@ -58,16 +58,16 @@ def shortened(generator: OpGenerator, max_bytes: int) -> OpGenerator:
 
 def register(client: int, rng: Random) -> OpGenerator:
     """Read, write and compare-and-set two keys. Using so few keeps contention high."""
-    seen: dict[str, int] = {}
+    indexes: dict[str, int] = {}
     for count in itertools.count(1):
         chance = rng.random()
         key = f"r{rng.randrange(2)}"
         if chance < 0.3:
             written = yield Put(key, _unique_value(client, count, rng))
-            seen[key] = written.modify_index or 0
+            indexes[key] = written.modify_index or 0
         elif chance < 0.5:
-            written = yield Cas(key, _unique_value(client, count, rng), seen.get(key, 0))
-            seen[key] = written.modify_index or 0
+            written = yield Cas(key, _unique_value(client, count, rng), indexes.get(key, 0))
+            indexes[key] = written.modify_index or 0
         else:
             yield Get(key, _strong_freshness(rng))
 
@@ -111,7 +111,7 @@ def _read_modify_write(client: int, rng: Random, kind: str, change: Callable[[st
     """
     known: dict[str, tuple[str, int]] = {}
     for count in itertools.count(1):
-        key = f"{kind}-{count // PER_KEY}-{rng.randrange(2)}"
+        key = f"{kind}-{count // STEPS_PER_KEY}-{rng.randrange(2)}"
         if rng.random() < 0.3:
             yield Get(key, _strong_freshness(rng) if rng.random() < 0.8 else Freshness.STALE)
             continue
@@ -129,15 +129,15 @@ def _read_modify_write(client: int, rng: Random, kind: str, change: Callable[[st
 
 def batches(client: int, rng: Random) -> OpGenerator:
     """Write two of three keys atomically, and read all three atomically."""
-    seen: dict[str, int] = {}
+    indexes: dict[str, int] = {}
     for count in itertools.count(1):
         chance = rng.random()
         pair = rng.sample(("b0", "b1", "b2"), 2)
         if chance < 0.5:
-            yield from _set_batch(pair, _unique_value(client, count, rng), seen, conditional=rng.random() < 0.5)
+            yield from _set_batch(pair, _unique_value(client, count, rng), indexes, conditional=rng.random() < 0.5)
         elif chance < 0.6:
             yield DeleteAll(tuple(map(Item, pair)))
-            seen |= dict.fromkeys(pair, 0)
+            indexes |= dict.fromkeys(pair, 0)
         elif chance < 0.8:
             yield GetAll(("b0", "b1", "b2"))
         else:
@@ -161,27 +161,27 @@ def bulk(client: int, rng: Random) -> OpGenerator:
 
 def mixed(client: int, rng: Random) -> OpGenerator:
     """Send every kind of write and read to four keys. Each batch covers one of them and the key "both"."""
-    seen: dict[str, int] = {}  # The last modify_index seen for each key; 0 if absent.
+    indexes: dict[str, int] = {}  # The last modify_index seen for each key; 0 if absent.
     for count in itertools.count(1):
         chance = rng.random()
         key = f"k{rng.randrange(4)}"
         value = _unique_value(client, count, rng)
         if chance < 0.25:
             written = yield Put(key, value)
-            seen[key] = written.modify_index or 0
+            indexes[key] = written.modify_index or 0
         elif chance < 0.45:
-            written = yield Cas(key, value, seen.get(key, 0))
-            seen[key] = written.modify_index or 0
+            written = yield Cas(key, value, indexes.get(key, 0))
+            indexes[key] = written.modify_index or 0
         elif chance < 0.5:
             yield Delete(key)
-            seen[key] = 0
+            indexes[key] = 0
         elif chance < 0.55:
-            yield Delete(key, seen.get(key, 0))
+            yield Delete(key, indexes.get(key, 0))
         elif chance < 0.6:
-            yield from _set_batch((key, "both"), value, seen, conditional=rng.random() < 0.5)
+            yield from _set_batch((key, "both"), value, indexes, conditional=rng.random() < 0.5)
         elif chance < 0.62:
             yield DeleteAll((Item(key), Item("both")))
-            seen |= {key: 0, "both": 0}
+            indexes |= {key: 0, "both": 0}
         elif chance < 0.65:
             yield GetAll((key, "both"))
         elif chance < 0.95:
@@ -190,10 +190,10 @@ def mixed(client: int, rng: Random) -> OpGenerator:
             yield Get(key)
 
 
-def _set_batch(batch: Sequence[str], value: str, seen: dict[str, int], *, conditional: bool) -> OpGenerator:
-    items = tuple(Item(key, value, seen.get(key, 0) if conditional else None) for key in batch)
+def _set_batch(batch: Sequence[str], value: str, indexes: dict[str, int], *, conditional: bool) -> OpGenerator:
+    items = tuple(Item(key, value, indexes.get(key, 0) if conditional else None) for key in batch)
     operation = yield SetAll(items)
-    seen.update(dict.fromkeys(batch, operation.modify_index or 0))
+    indexes.update(dict.fromkeys(batch, operation.modify_index or 0))
 
 
 def _strong_freshness(rng: Random) -> Freshness:

@@ -11,7 +11,7 @@ from bench.checkers.linearizability.models import Call, Model
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
 from bench.core.verdict import Anomaly, CheckResult, Verdict
-from bench.workloads.key_value.anomalies import name_wrong_read
+from bench.workloads.key_value.anomalies import classify_wrong_read
 from bench.workloads.key_value.durability import wrong_reads
 from bench.workloads.key_value.histories import Replicas, key_histories
 from bench.workloads.key_value.log_order import inversions, linearizes_in_log_order
@@ -53,7 +53,7 @@ def _with_anomaly(result: CheckResult, evidence: Evidence) -> CheckResult | None
         for read in histories[key].reads:
             if read.completed_s != result.at_s and read.value not in refused:
                 continue
-            if named := name_wrong_read(CHECK, evidence, histories[key], read):
+            if named := classify_wrong_read(CHECK, evidence, histories[key], read):
                 return replace(result, reason=named.reason, anomaly=named.anomaly)
     return None
 

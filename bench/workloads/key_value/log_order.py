@@ -19,7 +19,7 @@ from typing import Any, NamedTuple, TypeVar
 from bench.checkers.linearizability.models import ILLEGAL, Call
 from bench.checkers.linearizability.order_search import ObjectHistory
 from bench.core.operations import Operation
-from bench.workloads.key_value.model import enabling_kinds, kinds_of, observed_indexes, write_index
+from bench.workloads.key_value.model import enabling_patterns, observed_indexes, patterns_of, write_index
 
 
 def linearizes_in_log_order(part: ObjectHistory) -> bool:
@@ -112,10 +112,10 @@ class _OrderBuilder:
         for read in self._read_windows(tuple(writes)):
             self._reads[read.after].append(read)
         self._unknown: dict[Hashable, list[_Window]] = defaultdict(list)
-        """Writes of unknown outcome by `kinds_of`, in order of invocation."""
+        """Writes of unknown outcome by `patterns_of`, in order of invocation."""
         for number in range(part.end, len(part.calls)):
-            for kind in kinds_of(part.calls[number]):
-                self._unknown[kind].append(self._window(number))
+            for pattern in patterns_of(part.calls[number]):
+                self._unknown[pattern].append(self._window(number))
         self._progress = _Progress(part.initial)
 
     def _window(self, number: int) -> _Window:
@@ -227,8 +227,8 @@ class _OrderBuilder:
         bits = self._part.bits
         others = (read.number for read in progress.waiting if read.number != before)
         until_s = min(calls[number].completed_s for number in (before, *others))
-        for kind in enabling_kinds(progress.state, calls[before]):
-            unused = (write for write in self._unknown.get(kind, ()) if not progress.used & bits[write.number])
+        for pattern in enabling_patterns(progress.state, calls[before]):
+            unused = (write for write in self._unknown.get(pattern, ()) if not progress.used & bits[write.number])
             first = next(unused, None)
             if first is not None and first.after <= done and calls[first.number].invoked_s <= until_s:
                 yield first.number

@@ -287,7 +287,7 @@ ANY = object()
 """A wildcard for a value."""
 
 
-def kinds_of(call: Call) -> Iterator[Hashable]:
+def patterns_of(call: Call) -> Iterator[Hashable]:
     """Yield (function, key, expected index, value) for each key of a write, and again with `ANY` as the value."""
     if call.function not in ITEMS:
         return
@@ -297,8 +297,8 @@ def kinds_of(call: Call) -> Iterator[Hashable]:
             yield call.function, item.key, item.expected_index, ANY
 
 
-def enabling_kinds(state: StoreState, call: Call) -> Iterator[Hashable]:
-    """Yield the lookup keys (see `kinds_of`) of writes that could make the call legal, single-key writes first."""
+def enabling_patterns(state: StoreState, call: Call) -> Iterator[Hashable]:
+    """Yield the lookup keys (see `patterns_of`) of writes that could make the call legal, single-key writes first."""
     values = (call.response,) if call.function in ("get", "read") else (ANY, None)
     for key, value, function in itertools.product(keys_of(call), values, ITEMS):
         write = state.last_write_to(key)

@@ -21,7 +21,7 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
 from bench.core.text.phrases import short
 from bench.core.verdict import Anomaly, CheckResult, Verdict, passed
-from bench.workloads.key_value.anomalies import name_wrong_read
+from bench.workloads.key_value.anomalies import classify_wrong_read
 from bench.workloads.key_value.histories import KeyHistory, Replicas, key_histories
 from bench.workloads.key_value.requests import Cas, Get, GetAll
 from faults.phrases import counted, listed
@@ -66,7 +66,7 @@ def stale_reads_were_written(evidence: Evidence) -> CheckResult:
         sources = [effect.write for effect in history.effects.get(read.value, ())]
         if read.value is not None and not any(write.invoked_s <= read.completed_s for write in sources):
             was_refused = not sources and any(value == read.value for _, value in history.writes)
-            named = name_wrong_read(check, evidence, history, read) if was_refused else None
+            named = classify_wrong_read(check, evidence, history, read) if was_refused else None
             return named or _unwritten_value(check, history.key, read, sources)
         if len(sources) != 1 or not isinstance(sources[0].request, Cas):
             continue
@@ -148,10 +148,10 @@ def _as_skipped_write(result: CheckResult, read: BoundedRead, key: str, evidence
     if not any(other.operation.completed_s < op.invoked_s and other.first > read.last for other in own):
         return None
     nearby = (other for other in stale if other.operation.node != op.node and key in other.spans)
-    having = sorted({other.operation.node for other in nearby if other.spans[key].first > read.spans[key].first})
-    if not having:
+    current_nodes = sorted({other.operation.node for other in nearby if other.spans[key].first > read.spans[key].first})
+    if not current_nodes:
         return replace(result.named(Anomaly.FRACTURED_READ), is_secondary=True)  # The write may be lost everywhere.
-    reason = f"{result.reason}; so it has skipped a write, unlike {listed(having)}"
+    reason = f"{result.reason}; so it has skipped a write, unlike {listed(current_nodes)}"
     return replace(result, reason=reason).named(Anomaly.DIVERGED_REPLICAS)
 
 

@@ -227,7 +227,7 @@ class _Analysis:
         other, other_append = self.updaters.setdefault((append.key, version), (t, append))
         if other != t and "lost update" not in self.found:
             read = MicroRead(append.key, version)
-            cycle = (_missed(other, read, t, append.element), _missed(t, read, other, other_append.element))
+            cycle = (_rw_edge(other, read, t, append.element), _rw_edge(t, read, other, other_append.element))
             summary = f"{_name(other)} and {_name(t)} both {read} and then appended to it"
             self._report(SNAPSHOT, "lost update", summary, other, t, cycle=cycle)
 
@@ -327,12 +327,12 @@ class _Analysis:
             first = min(readers_that_wrote)
             missed += [(first, t) for t in unread]
         self.anti_dependencies += _edges(missed)
-        # Each key has its own junction, beyond those of `_real_time`.
+        # Each key has its own junction, beyond those of `_real_time_edges`.
         junction = WIDTH * (len(self.history) + len(self.orders)) + JUNCTION
         self.anti_dependencies += [(WIDTH * t, junction) for t in up_to_date - unread]
         self.anti_dependencies += [(junction, WIDTH * t) for t in unread]
 
-    def _real_time(self) -> Iterator[tuple[int, int]]:
+    def _real_time_edges(self) -> Iterator[tuple[int, int]]:
         """Yield edges that lead from each committed transaction to all those invoked after it completed.
 
         They pass through a chain of junction nodes, one for each invocation, so that their number stays linear.
@@ -349,7 +349,7 @@ class _Analysis:
                 if following < len(starts):
                     yield WIDTH * t, WIDTH * following + JUNCTION
 
-    def _process_order(self) -> Iterator[tuple[int, int]]:
+    def _process_edges(self) -> Iterator[tuple[int, int]]:
         """Yield an edge to each transaction from the last commit of its process."""
         last: dict[Hashable, int] = {}
         for t, transaction in enumerate(self.history):
@@ -369,9 +369,9 @@ class _Analysis:
         for level, ordering in strongest_first:
             edges = list(dependencies)
             if ordering == "realtime":
-                edges += self._real_time()
+                edges += self._real_time_edges()
             elif ordering == "process":
-                edges += self._process_order()
+                edges += self._process_edges()
             if level == SERIALIZABLE:
                 edges += anti_dependencies
             elif level == SNAPSHOT:
@@ -421,7 +421,7 @@ class _Analysis:
                 yield Edge(first, second, ordering, f"process {earlier.process} ran {first} before {second}")
         for read, append in itertools.product(self._ordered_reads(a), appends):
             if read == MicroRead(append.key, self._version_before(append)):
-                yield _missed(a, read, b, append.element)
+                yield _rw_edge(a, read, b, append.element)
 
     def _version_before(self, append: MicroAppend) -> Version:
         """Return the version that the append follows. An append that was never read follows the longest version."""
@@ -465,7 +465,7 @@ def _cycle_name(kinds: Sequence[str]) -> str:
     return "G1c" if "wr" in kinds else "G0"
 
 
-def _missed(reader: int, read: MicroRead, writer: int, element: Atom) -> Edge:
+def _rw_edge(reader: int, read: MicroRead, writer: int, element: Atom) -> Edge:
     sentence = f"{_name(reader)} {read} and missed {_name(writer)}'s append of {element}"
     return Edge(_name(reader), _name(writer), "rw", sentence)
 

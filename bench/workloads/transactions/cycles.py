@@ -41,7 +41,7 @@ def smallest_cycle(edges: Edges, count: int) -> list[int]:
     for start in sorted(node for node in successors if node % WIDTH != JUNCTION):
         # Each cycle is found from its last transaction. Few edges lead back in time, so such a search is short.
         later = range((start // WIDTH + 1) * WIDTH, count * WIDTH)
-        cycle, visited = _shortest_return(successors, start, later, len(best) or math.inf)
+        cycle, visited = _shortest_cycle_through(successors, start, later, len(best) or math.inf)
         best = cycle or best
         visits += visited
         if len(best) == 2 or (best and visits > MAX_VISITS):
@@ -49,7 +49,7 @@ def smallest_cycle(edges: Edges, count: int) -> list[int]:
     return [node // WIDTH for node in best]
 
 
-def _shortest_return(
+def _shortest_cycle_through(
     successors: Mapping[int, list[int]], start: int, excluded: range, limit: float
 ) -> tuple[list[int], int]:
     """Return a shortest cycle through `start`, or [], and the number of nodes visited.
