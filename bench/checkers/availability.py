@@ -16,7 +16,7 @@ from faults.phrases import counted
 MAX_RETRY_DELAY_S = 1.0
 """The longest pause after a failed write that still counts as part of an outage. Workload clients pause less."""
 ENOUGH_OPERATIONS = 20
-"""This many successes suffice. A share alone would depend on how fast requests fail during an outage."""
+"""The successes that make a run conclusive. A share alone would depend on how fast requests fail in an outage."""
 ENOUGH_SHARE = 0.05
 """Fewer successes suffice if they are this share of all operations."""
 
@@ -51,7 +51,7 @@ def enough_operations_succeed(evidence: Evidence) -> list[CheckResult]:
 
 
 def gaps_of(evidence: Evidence) -> list[WriteGap]:
-    """Return the gaps between acknowledged writes, longest first. Their lengths exclude the bench's stalls."""
+    """Return the gaps between acknowledged writes, longest first, not counting time in which the bench was frozen."""
     end_s = evidence.end_s
     writes = [op for op in evidence.history if op.request.access is Access.WRITE and op.invoked_s <= end_s]
     stalls = list(evidence.records(BenchStalled))

@@ -30,7 +30,7 @@ def is_certain(violation: CheckResult, evidence: Evidence) -> bool:
 
 
 def _is_certain_crash(crash: CheckResult, evidence: Evidence) -> bool:
-    """Return whether no later event of the run can make a waiver cover the crash.
+    """Return whether the crash is final: no later event of the run can excuse it as expected.
 
     A pending request may still remove the node, and a disk fault explains a panic only once the process has exited.
     """

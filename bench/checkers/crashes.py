@@ -61,7 +61,7 @@ def is_crash(exited: Exit, evidence: Evidence) -> bool:
 
 
 def _incidents(evidence: Evidence) -> Iterator[list[CrashEvent]]:
-    """Yield the panics and the exit that ended each process, as a list. A panic that it survived is listed alone."""
+    """Yield the panics and the exit that ended each process as a list, and each survived panic as its own list."""
     panics = [logged for logged in evidence.records(Logged) if logged.panic]
     for end in evidence.records(Stopped):
         if isinstance(end, ShutDown) and end.is_clean:

@@ -111,7 +111,7 @@ def rounds_with_unmet_precondition(evidence: Evidence) -> list[CheckResult]:
 
 
 def unfollowed_calls(evidence: Evidence) -> list[CheckResult]:
-    """Return a SKIPPED result for each kernel interface that a node used and the bench does not track."""
+    """Return a SKIPPED result for each kernel interface that a node used and the syscall interceptor cannot track."""
     return [
         CheckResult(record.interface, Verdict.SKIPPED, record.effect) for record in evidence.records(UntrackedSyscall)
     ]
@@ -218,7 +218,7 @@ def _write_gaps_ms(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Counter[
 
 
 def _outages(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Iterator[tuple[float, str]]:
-    """Yield (seconds, round name) for the longest write gaps, counting only time with a healthy majority."""
+    """Yield (seconds, round name) for the longest times in which a healthy majority acknowledged no write."""
     longest = gaps_of(evidence)[: GAPS_PER_ROUND * len(rounds)]
     for gap, majority in itertools.product(longest, majorities(evidence)):
         since_s = max(gap.since_s, majority.since_s)
@@ -242,7 +242,7 @@ def no_bench_failure(evidence: Evidence) -> CheckResult:
 
 
 def bypass_reason(evidence: Evidence) -> str | None:
-    """Describe traffic that bypassed its link in a run with link faults, or return None.
+    """Return a message if the run had link faults and some traffic avoided the bench's proxies, or else None.
 
     One bypass puts all link faults in doubt, because any information could have travelled that way.
     """
@@ -303,7 +303,7 @@ def _attempts_by_link(evidence: Evidence) -> dict[Target, list[float]]:
 
 
 def _with_attempts(hits: Hits | None, attempts: int, began: FaultBegan) -> Hits:
-    """Return a link fault's `hits` plus `attempts`, the number of requests that clients sent during the fault.
+    """Return the traffic that a link fault affected: its `hits`, plus the `attempts` (client requests) during it.
 
     A link that refuses connections cannot count those requests itself. If the total is 0, the result says why.
     """

@@ -16,7 +16,7 @@ STARTUP_CHANGES_PER_NODE = 2
 
 
 def followers_serve(refused: Operation, evidence: Evidence, healed_s: float) -> bool:
-    """Return whether followers normally serve requests like `refused`. Only nodes of its configured role count.
+    """Return whether followers with the same configured role normally serve requests like `refused`.
 
     The system config's `served_by` decides. Without it, the history does, but only from before the first fault and from
     the recovery phases, of which the last began at `healed_s`. In between, a node may have led without a status showing
@@ -80,7 +80,7 @@ def _first_disturbance_s(evidence: Evidence) -> float:
 
 
 def _node_switch_gaps_s(served: Sequence[Operation]) -> list[list[float]]:
-    """Return the seconds between successive operations whose nodes differ, in one list for each object.
+    """Return, for each key, the seconds between successive operations that different nodes served.
 
     Each node may own different objects. Writes share one list all the same, because they are retried under new names.
     """

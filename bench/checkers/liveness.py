@@ -55,7 +55,7 @@ CHECK = "healthy_majority_is_available"
 RECOVERY = "service_recovers"
 NEVER_ENDED = "the outage lasted until the end of the run"
 SETTLING_S = 10.0
-"""Twice the time for which a busy machine or a real disk can stall."""
+"""How long data must stay missing to count as lost: twice the time for which a busy machine or a disk can stall."""
 MIN_SILENCE_S = 4.0
 """The shortest time without requests that counts as idle.
 
@@ -187,7 +187,7 @@ def _awake_s(majority: Majority, evidence: Evidence) -> float:
 
 
 def _group_by_rule(outages: Sequence[Outage], evidence: Evidence) -> Iterable[list[Outage]]:
-    """Group the outages by kind, except those of a stalled recovery phase. Those within one deadline share a group."""
+    """Group the outages by name, such as "no leader". Outages that began within one deadline share a group."""
     # `service_recovers` reports the outages of a stalled recovery phase, and also says what ended them.
     unreported = [outage for outage in outages if not reaches_stalled_recovery(evidence, outage.due_s, outage.due_s)]
     deadline_s = evidence.settings.deadline_s
@@ -205,7 +205,7 @@ def reaches_stalled_recovery(evidence: Evidence, since_s: float, until_s: float)
 
 
 def stalls_of_the_bench(evidence: Evidence) -> list[CheckResult]:
-    """Report the bench's own stalls as SKIPPED, because they could have hidden an outage."""
+    """Return a SKIPPED result if the bench's own process froze at times, which could have hidden an outage."""
     stalls = list(evidence.records(BenchStalled))
     if not stalls:
         return []
@@ -252,7 +252,7 @@ def _verified_phrase(evidence: Evidence) -> str:
 
 
 def _is_proven_by_requests(ended: RecoveryFinished, stall: Stall, evidence: Evidence) -> bool:
-    """Return whether a stalled recovery phase sent requests shortly before `stall`, or a stalled node was down.
+    """Return whether a missed recovery deadline is a real outage: requests were being sent, or a node was down.
 
     In a system without data, the queries for the views are the requests.
     """
@@ -282,7 +282,7 @@ def _outage_of_recovery(ended: RecoveryFinished, stall: Stall, evidence: Evidenc
 
 
 def first_unwaived(outages: Iterable[Outage], evidence: Evidence, otherwise: CheckResult) -> CheckResult:
-    """Return the result of the first outage that no waiver excuses, or else `otherwise`, listing the waivers used."""
+    """Return the result of the first outage that no waiver (a known excuse) covers, or `otherwise` if there is none."""
     waived = []
     unwaived = []
     for outage in outages:
@@ -299,7 +299,7 @@ def first_unwaived(outages: Iterable[Outage], evidence: Evidence, otherwise: Che
 
 
 def _likely_causes(outage: Outage, evidence: Evidence) -> list[Period]:
-    """Return the recent faults that a system config's `expected` can name, the outage's likeliest cause first."""
+    """Return the faults during or just before the outage, likeliest cause first. Omits simulator-only faults."""
     small = small_latencies(evidence)
     earliest_s = causes_since_s(outage.result, evidence)
     # Rounds isolate or kill other nodes to test one node, so prefer the stalled node's own fault, even if it ended.
@@ -418,7 +418,7 @@ def _find_leaderless(majority: Majority, evidence: Evidence) -> Iterator[Outage]
 
 
 def _due_s(since_s: float, evidence: Evidence) -> float:
-    """Return the end of the deadline that begins at `since_s`, lengthened by the small latencies and stalls in it."""
+    """Return the deadline for an outage that began at `since_s`, extended for small latencies and bench stalls."""
     deadline_s = evidence.settings.deadline_s
     due_s = since_s + deadline_s
     small = evidence.derive(small_latencies)
@@ -516,7 +516,7 @@ def _idle_intervals(evidence: Evidence) -> list[Interval]:
 
 
 def _find_unserved(majority: Majority, kind: Access, shard_key: str, evidence: Evidence) -> Iterator[Outage | None]:
-    """Yield an outage for each interval in which no request of this kind succeeded within the deadline.
+    """Yield an outage for each interval in which the majority served no request of this kind within the deadline.
 
     Yield None instead if clients retried only some of the majority's nodes after the deadline.
     With `shard_key`, only the requests for that key count.

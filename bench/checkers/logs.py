@@ -69,7 +69,7 @@ VOLATILE = re.compile(r"0x[\da-f]+|\d+(?:[-:.,/T]\d+)+|\d{3,}")
 """The parts of a line that differ each time it is logged: addresses, times and process IDs."""
 UUID = re.compile(r"[\da-f]{8}(?:-[\da-f]{4}){3}-[\da-f]{12}", re.IGNORECASE)
 JSON_FIELD = re.compile(r'"([^"]+)": ?(?:"((?:[^"\\]|\\.)*)|([^,{}]+))"?')
-"""It also matches the last field of a line that was cut short."""
+"""A name and its value in a JSON log line. Also matches the last field of a line that was cut short."""
 TIME_FIELDS = ("ts", "time", "timestamp", "$date")
 """The fields of a JSON line that `readable` omits."""
 MAIN_FIELDS = ("level", "msg", "message", "error")
@@ -159,7 +159,7 @@ def readable(line: str) -> str:
 
 
 def message_of(line: str) -> str:
-    """Return the first line of `readable(line)`, cut to `MAX_SHOWN_CHARS`."""
+    """Return a log line's message as one line of plain text, cut to `MAX_SHOWN_CHARS`."""
     return readable(line).partition("\n")[0][:MAX_SHOWN_CHARS]
 
 
@@ -182,7 +182,7 @@ def error_pattern(line: str) -> str:
 
 
 def _pattern_of(text: str) -> str:
-    """Return a regular expression for the start of the message, with a wildcard for each number or UUID."""
+    """Return a regular expression for the start of a log message, with a wildcard for each number or UUID."""
     text = UUID.sub("0", text)
     if field := MESSAGE_FIELD.search(text):
         text = field[1]

@@ -63,7 +63,7 @@ class HealthChange(NamedTuple):
 
 
 def majorities(evidence: Evidence) -> Iterator[Majority]:
-    """Yield the healthy majorities in time order, up to the end of the scenario."""
+    """Yield, in time order, the intervals in which a majority of the nodes was up, connected and free of faults."""
     return iter(evidence.derive(_all_majorities))
 
 
@@ -146,7 +146,7 @@ def _configurations(evidence: Evidence) -> list[Members]:
 
 
 def _polled_configurations(evidence: Evidence, initial_voters: Nodes) -> Iterator[Members]:
-    """Yield the membership in each polled status, adding back voters (at first `initial_voters`) never asked to leave.
+    """Yield the membership in each polled status, adding back the omitted voters that nobody asked to leave.
 
     A node that lists only the peers that it reaches would otherwise decide by itself that no majority exists.
     """
@@ -265,7 +265,7 @@ class _ClusterState:
         return group if group & self._members.keys() else Nodes()
 
     def settled_s(self, nodes: Nodes, at_s: float) -> float:
-        """Return the first time from `at_s` on when no delay remains on or between these nodes."""
+        """Return the first time from `at_s` on when healed faults no longer delay these nodes or their links."""
         latest_s = at_s
         for target, settled_s in self._settled_s.items():
             ends = target if isinstance(target, Link) else (target,)

@@ -123,7 +123,7 @@ def with_expected_advice(result: CheckResult, evidence: Evidence, *entries: Expe
 
 
 def with_consequences(results: Sequence[CheckResult], evidence: Evidence) -> list[CheckResult]:
-    """Return the results, with a recovery phase's outage made secondary and noted on the violation that caused it."""
+    """Return the results. If another violation explains a failure to recover, mark that outage as secondary."""
     recoveries_s = {ended.since_s for ended in evidence.records(RecoveryFinished)}
     outages = (result for result in results if result.verdict is Verdict.OUTAGE)
     stall = next((outage for outage in outages if outage.since_s in recoveries_s), None)
@@ -159,7 +159,7 @@ def _cause_of_stall(stall: CheckResult, results: Sequence[CheckResult], evidence
 
 
 def with_unread_data(results: Sequence[CheckResult], evidence: Evidence) -> list[CheckResult]:
-    """If a stalled recovery phase ended early, note on the worst violation that data loss may have gone undetected."""
+    """Return the results, with a warning on the worst violation if recovery gave up before its final reads."""
     ended = max(evidence.records(RecoveryFinished), key=lambda ended: ended.at_s, default=None)
     worst = first_violation(results)
     if worst is None or ended is None or ended.stall is None or ended.outcome not in EARLY_OUTCOMES:
@@ -174,7 +174,7 @@ def with_unread_data(results: Sequence[CheckResult], evidence: Evidence) -> list
 
 
 def with_clues(results: Sequence[CheckResult]) -> list[CheckResult]:
-    """Add notes on other anomalies in `PROTOCOL_ANOMALIES` to the first INVALID result, the only one that reports show."""
+    """Return the results, with anomalies such as two leaders noted on the first INVALID one, which reports show."""
     invalid = [result for result in by_precedence(results) if result.verdict is Verdict.INVALID]
     if not invalid:
         return list(results)
@@ -186,7 +186,7 @@ def with_clues(results: Sequence[CheckResult]) -> list[CheckResult]:
 
 
 def with_notes(result: CheckResult, evidence: Evidence) -> CheckResult:
-    """Add a violation's failure signature, its precondition, and notes on related events."""
+    """Return a violation with its failure signature, precondition and notes on related events; others unchanged."""
     if not result.verdict.is_violation:
         return result
     since_s = causes_since_s(result, evidence)
@@ -279,7 +279,7 @@ def _targets_in_same_state(period: Period, faults: Sequence[Period], at_s: float
 
 
 def _earlier_fault_notes(result: CheckResult, evidence: Evidence, at_s: float) -> Iterator[str]:
-    """Yield notes on the faults active when a lost or much older cited request was sent, and on destroyed files."""
+    """Yield notes on old faults that may explain a violation: those at the time of a lost write, and file damage."""
     sent_s = last_correct_s(result, at_s)
     if result.verdict is Verdict.INVALID and (sent_s < at_s - RECENT_WINDOW_S or result.anomaly in LOSSES):
         still_active = active_faults(evidence, at_s)
@@ -332,7 +332,7 @@ def _event_notes(result: CheckResult, evidence: Evidence, since_s: float, at_s: 
 
 
 def _bench_notes(result: CheckResult, evidence: Evidence, since_s: float, at_s: float) -> Iterator[str]:
-    """Describe the ways in which the bench, the machine or a client may have contributed."""
+    """Yield notes on how the bench, an overloaded machine or a hung client may have caused the violation."""
     # The bench notices its own failure only afterwards.
     failures = [failure for failure in evidence.records(BenchFailed) if failure.at_s <= at_s + RECENT_WINDOW_S]
     for failure in failures[-MAX_NOTES_OF_A_KIND:]:

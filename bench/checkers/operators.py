@@ -41,7 +41,7 @@ def operator_requests_succeed(evidence: Evidence) -> list[CheckResult]:
 
 
 def _ineffective_attempts(requests: Sequence[Operation], evidence: Evidence) -> Iterator[tuple[list[Operation], float]]:
-    """Yield each series of a round's admin requests that had no effect on an idle cluster in time, and its seconds."""
+    """Yield (attempts, seconds) whenever a round retried an admin request in vain in an idle, healthy cluster."""
     writes = [(op.invoked_s, op.invoked_s) for op in evidence.history if op.request.access is Access.WRITE]
     for (idle_s, busy_s), ended in itertools.product(
         fault_free_periods(evidence, 0.0, writes), evidence.records(RoundEnded)
@@ -85,7 +85,7 @@ def _went_only_to_followers(attempts: Sequence[Operation], evidence: Evidence) -
 
 
 def _has_succeeded(attempts: Sequence[Operation], evidence: Evidence) -> bool:
-    """Return whether an attempt succeeded. A transfer needs a new leader, because many systems acknowledge any."""
+    """Return whether an admin request took effect. A transfer needs a new leader, as many systems accept any."""
     first = attempts[0]
     if not isinstance(first.request, Transfer):
         return any(op.ok for op in attempts)

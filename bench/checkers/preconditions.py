@@ -95,7 +95,7 @@ def assumed_precondition(case: Case, violation: StoredViolation) -> Precondition
 
 
 def why_missed(precondition: Precondition, evidence: Evidence) -> str:
-    """Return why the run did not meet the precondition, or ""."""
+    """Return which fault or request needed to reproduce a violation was missing from the run, or "" if none was."""
     hit = faults_that_hit(evidence)
     for kind in precondition.faults:
         if kind not in hit:
@@ -158,7 +158,7 @@ def _fault_windows(precondition: Precondition, evidence: Evidence) -> set[_Inter
 
 
 def _last_risk_s(precondition: Precondition, evidence: Evidence) -> float:
-    """Return when `precondition.faults[0]` could last destroy a write: at a node's stop, or the fault's end."""
+    """Return the last time at which the precondition's main fault could destroy a write, or infinity without one."""
     cause = precondition.faults[:1]
     periods = (period for period in cluster_fault_periods(evidence) if period.kind in cause)
     times_s = (period.since_s if isinstance(period.fault, Stop) else period.until_s for period in periods)
@@ -166,7 +166,7 @@ def _last_risk_s(precondition: Precondition, evidence: Evidence) -> float:
 
 
 def _reads_after(windows: set[_Interval], evidence: Evidence) -> Iterator[tuple[float, Operation]]:
-    """Yield (write's time, read) for each pre-recovery read whose object's last write was acknowledged in a window."""
+    """Yield (write's time, read) for each read before recovery whose key was last written within the `windows`."""
     recovery_s = next((began.at_s for began in evidence.records(RecoveryBegan)), math.inf)
     written_s: dict[str, float] = {}
     for op in sorted(evidence.history, key=lambda op: op.invoked_s):
@@ -194,7 +194,7 @@ def _is_isolated(node: str, at_s: float, evidence: Evidence) -> bool:
 
 
 def _has_served_load(precondition: Precondition, windows: set[_Interval], evidence: Evidence) -> bool:
-    """Return whether a request succeeded in one of the fault `windows`, and no window ended during a long stall."""
+    """Return whether the run disproves an outage: it served during the fault `windows`, and no heal ended a stall."""
     requests = _requests_of_load(precondition, evidence)
     for stall, window in itertools.product(_stalls(requests, evidence), windows):
         is_cut_short = stall.contains(window.until_s)

@@ -181,7 +181,7 @@ def _connectivity_of(missed: Operation, read: Operation, evidence: Evidence) -> 
 
 
 def _primary_faults(outage: CheckResult, evidence: Evidence) -> list[Fault]:
-    """Return the grave faults that the outage's round requires or, if none is required, the disk and clock faults.
+    """Return an outage's prime suspects: the severe faults that its round requires, or else disk and clock faults.
 
     The cluster often serves after such a fault, until a cut makes the majority depend on the harmed node.
     """
@@ -243,7 +243,7 @@ def _causes_of_outage(outage: CheckResult, since_s: float, periods: list[Period]
 
 
 def _timeline_without(unrelated: list[Period], evidence: Evidence) -> Iterator[Record]:
-    """Yield the timeline without these periods of faults, and without their triggers and effects on disks."""
+    """Yield the timeline without the `unrelated` faults, and without their triggers and effects on disks."""
     starts: set[tuple[float, Target]] = {(period.since_s, period.target) for period in unrelated}
     began_s: dict[int, float] = {}
     for record in evidence.timeline:

@@ -31,7 +31,7 @@ def unless_explained(
     writes: UnrecordedWrites,
     check_again: Callable[[WasWritten], CheckResult | None],
 ) -> CheckResult:
-    """Return the result that remains of a violation, given the `writes` by clients outside the recorded history.
+    """Return the violation, a passing result if unrecorded clients' `writes` explain it, or an ERROR if they might.
 
     `check_again(predicate)` repeats the check without the key states that match, or returns None if it cannot.
     """
@@ -63,7 +63,7 @@ def unless_explained(
 
 
 def with_advice_on_requests(result: CheckResult, evidence: Evidence) -> CheckResult:
-    """Add advice on declaring requests to a crash or an outage that followed an undecodable request."""
+    """Return the result, with advice if it is a crash or outage after a request that the bench could not decode."""
     earlier = (request for request in evidence.records(UnrecordedRequest) if request.at_s <= (result.at_s or 0))
     if result.verdict in (Verdict.CRASH, Verdict.OUTAGE) and not all(request.is_understood for request in earlier):
         return replace(result, advice=(DECLARE_REQUEST, *result.advice))
@@ -90,7 +90,7 @@ def _summary(requests: list[UnrecordedRequest]) -> str:
 
 
 def with_note_on_blocks(result: CheckResult, evidence: Evidence) -> CheckResult:
-    """Add a note to an INVALID result that depends on `Cluster.record` blocks."""
+    """Return the result, with a caveat if it is INVALID and relies on operations logged with `Cluster.record`."""
     clients = {began.client for began in evidence.records(RecordingBegan)}
     if result.verdict is not Verdict.INVALID or not clients:
         return result

@@ -48,7 +48,7 @@ def views_converge(evidence: Evidence) -> list[CheckResult]:
 
 
 def _final_disagreement(evidence: Evidence) -> list[CheckResult]:
-    """Report as SKIPPED a lasting disagreement at the end of a healed run that had no recovery phase."""
+    """Return a SKIPPED result if a healed run without a recovery phase ended while the nodes' views still differed."""
     end_s = evidence.end_s
     if any(evidence.records(RecoveryBegan)) or active_faults(evidence, end_s):
         return []

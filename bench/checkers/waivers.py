@@ -44,7 +44,7 @@ EARLY_EXPIRY_S = 1.0
 
 
 class CrashEvent(NamedTuple):
-    """A panic or an exit."""
+    """A panic in a node's log, or the exit of its process."""
 
     record: Logged | Exit
     end: Stopped | None
@@ -97,7 +97,7 @@ class Waiver(NamedTuple):
 
 
 def waive(symptom: Symptom, evidence: Evidence) -> str:
-    """Return the `CheckResult.waived` line of the first waiver that covers the symptom, or "" if none does."""
+    """Return the excuse for a crash, outage or changed key, such as "removed node: n3", or "" if it has none."""
     for waiver in WAIVERS:
         if isinstance(symptom, waiver.kind) and (found := waiver.predicate(symptom, evidence)):
             return f"{waiver.name}: {found}"

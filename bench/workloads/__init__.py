@@ -50,7 +50,7 @@ def request_types() -> tuple[type[Request], ...]:
 
 
 class Provider(Protocol):
-    """A system or a backend, as far as is needed to choose the workloads that it supports."""
+    """The part of a system or a backend that says which workloads it supports."""
 
     max_value_bytes: int | None
 
@@ -62,7 +62,7 @@ class Provider(Protocol):
 
 
 def served_workloads(why_unsupported: Callable[[str], object]) -> dict[str, Workload]:
-    """Return by name the built-in workloads for whose required capabilities `why_unsupported` gives no reason."""
+    """Return by name the built-in workloads that a system can run. `why_unsupported` tests one capability."""
     served = {}
     for workload in (*WORKLOADS.values(), *VARIANTS):
         if not any(why_unsupported(need) for need in workload.needs):
@@ -100,7 +100,7 @@ def needs_of(workload: Workload, *, retries: bool) -> tuple[str, ...]:
 
 
 def make_generator(workload: Workload, client: int, rng: random.Random, *, retries: bool = True) -> OpGenerator:
-    """Return the request generator of client number `client`. With `retries`, it is wrapped in `retrying`."""
+    """Return the request generator of client number `client`. With `retries`, it resends writes under the same ID."""
     generator = workload.generator(client, rng)
     return retrying(generator, f"client-{client}") if retries else generator
 

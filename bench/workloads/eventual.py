@@ -41,7 +41,7 @@ NOT_READ = "because the final reads stalled at another key or node"
 
 
 def _generator(client: int, rng: Random, deletes: float = 0) -> OpGenerator:
-    """Write new keys, to detect losses, and replace some later. Write and read shared keys, for conflicts.
+    """Yield writes of new keys, to detect losses, and writes and reads of shared keys, to cause conflicts.
 
     `deletes` is the share of the replacements that are deletions.
     """
@@ -140,7 +140,7 @@ class _Overwrite(NamedTuple):
 
 
 def _overwrite(history: KeyHistory, value: str | None, order: _WriteOrder) -> _Overwrite | None:
-    """If a later write must win over each write of `value`, return the pair with the shortest gap, or else None."""
+    """Return a write of `value` and a later write that must replace it, or None if `value` may be the final value."""
     old_writes = _writes_of(history, value)
 
     def is_ordered(write: Operation) -> bool:

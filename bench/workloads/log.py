@@ -291,7 +291,7 @@ class _Log:
 def _last_confirmation(
     first: ObservedEntry, second: ObservedEntry, claims: Sequence[ObservedEntry]
 ) -> Operation | None:
-    """Return the last operation in which the node of `second` confirmed `first` before contradicting it, or None."""
+    """Return the last operation in which the node that reported `second` still agreed with `first`, or None."""
     agreeing = [claim.op for claim in claims if (claim.position, claim.value) == (first.position, first.value)]
     earlier = [op for op in agreeing if op.completed_s < second.op.invoked_s]
     repeats = [op for op in earlier[1:] if op.node == second.op.node]
@@ -380,7 +380,7 @@ def _markers(evidence: Evidence) -> list[Operation]:
 
 
 def unread_entries(evidence: Evidence, nodes: Collection[str], since_s: float) -> list[Read]:
-    """Return the next reads of the log after a marker sent from `since_s` on, or [] once one of `nodes` is finished."""
+    """Return the next final reads of the log, or [] once one of `nodes` has returned the whole log since `since_s`."""
     markers = [op for op in _markers(evidence) if op.invoked_s >= since_s]
     if not markers:
         return [Read(0)]

@@ -116,13 +116,13 @@ class Counterexample:
         yield f"after which the state is {format_value(self.state)}"
 
     def sections(self) -> Iterator[tuple[str, Sequence[Call], int]]:
-        """Yield each heading with the calls to show, and with the number of calls before truncation."""
+        """Yield (heading, calls to show, number of calls before truncation) for each section of the report."""
         yield "cannot be linearized:", [self.call], 1
         yield "concurrent calls:", self.overlapping[:MAX_CALLS_SHOWN], len(self.overlapping)
         yield "a legal order without it ends with:", self.order[-MAX_CALLS_SHOWN:], len(self.order)
 
     def note_on(self, call: Call) -> str:
-        """Return what a read could legally have returned, or an empty string."""
+        """Return a note with the values that a read could legally have returned, or "" for any other call."""
         for read, responses in self.legal_responses:
             if read is call:
                 values = ", ".join(map(format_value, responses))

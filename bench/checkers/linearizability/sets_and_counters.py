@@ -26,7 +26,7 @@ Violations = Iterator[tuple[str, tuple[Call, ...]]]
 
 
 def check_in_one_pass(calls: Sequence[Call], model: Model) -> LinearizabilityResult | None:
-    """Return the result for a set or a counter, or None if the calls need a search, as those with `remove` do."""
+    """Check a grow-only set or a counter quickly. Return None if the calls need the full linearizability search."""
     if model not in (set_model, counter) or why_malformed(calls, model):
         return None
     if not all(_is_supported(call, model) for call in calls):
@@ -57,7 +57,7 @@ def check_in_one_pass(calls: Sequence[Call], model: Model) -> LinearizabilityRes
 
 
 def _covered_adds(adds: Sequence[Call], reads: Sequence[Call]) -> list[Call]:
-    """Return the adds whose element was read. In a legal history, the largest read has them all."""
+    """Return the additions to a set whose element some read returned. The largest read has all such elements."""
     largest = max((read.response or () for read in reads), key=len, default=())
     elements = frozenset(largest)
     return [add for add in adds if add.value in elements]

@@ -146,7 +146,7 @@ def candidates_vote_for_themselves(state: TracedNode, record: TraceRecord, clust
 @rule("§5.2", TWO_LEADERS)
 def election_increments_term(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     """To begin an election, a follower increments its current term."""
-    again = record["role"] == CANDIDATE and state.candidate_term == record["term"]
+    again = record["role"] == CANDIDATE and state.last_candidate_term == record["term"]
     return "it was already a candidate in this term" if again else ""
 
 
@@ -187,7 +187,7 @@ def only_leader_holds_lease(state: TracedNode, record: TraceRecord, cluster: Clu
 @rule("thesis 3.10")
 def only_leader_transfers(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> str:
     """Only the leader of a term may transfer leadership."""
-    return "" if state.leader_term == record["term"] else "it has not led in this term"
+    return "" if state.last_leader_term == record["term"] else "it has not led in this term"
 
 
 # Commits

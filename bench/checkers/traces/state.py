@@ -35,10 +35,8 @@ class TracedNode:
     voted_for: str | None = None
     max_committed: int = 0
     """The highest commit index of any incarnation. The node's disk must hold all entries up to it."""
-    candidate_term: int = 0
-    """The term in which it last became a candidate."""
-    leader_term: int = 0
-    """The term in which it last became leader."""
+    last_candidate_term: int = 0
+    last_leader_term: int = 0
     role: str = FOLLOWER
     commit_index: int = 0
     """This and the next three fields reset to 0 on restart."""
@@ -50,7 +48,7 @@ class TracedNode:
 
     @property
     def leads(self) -> bool:
-        return self.role == LEADER and self.leader_term == self.term
+        return self.role == LEADER and self.last_leader_term == self.term
 
 
 @dataclass(slots=True)
@@ -98,9 +96,9 @@ def advance(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> No
     elif event == "role":
         state.role = record["role"]
         if state.role == CANDIDATE:
-            state.candidate_term = state.term
+            state.last_candidate_term = state.term
         elif state.role == LEADER:
-            state.leader_term = state.term
+            state.last_leader_term = state.term
             cluster.leaders[state.term] = state.node
             cluster.leader_commits[state.term] = state.commit_index
     elif event == "commit":

@@ -50,7 +50,6 @@ _workload = partial(
 PLAIN = ("put", "get", "strong_consistency")
 """The capabilities that every key-value workload needs."""
 CAS = (*PLAIN, "cas")
-"""The capabilities of a workload with compare-and-set."""
 BATCHES = ("set_all", "delete_all", "get_all")
 """The further capabilities for atomic requests on several keys."""
 KEY_VALUE = (

@@ -79,7 +79,7 @@ class _WrongRead:
         """The first earlier read of the same value."""
 
     def overwrite(self) -> Effect | None:
-        """Return the last write acknowledged before this read, if it overwrote the value after a client saw it."""
+        """Return the acknowledged write that replaced the read's value after an earlier read saw it, or None."""
         before = [effect for effect in self._history.acknowledged if effect.write.completed_s < self._read.invoked_s]
         if self._first_read is None or not before:
             return None
@@ -269,7 +269,7 @@ class _MissedWrite:
         return self._last[self._read.node].invoked_s <= due_s
 
     def _last_confirmation(self) -> Operation | None:
-        """Return the last read of the missed value between its acknowledgement and the wrong read."""
+        """Return the last read that still saw the missed write, before the wrong read, or None if there is none."""
         since_s = self._missed.write.completed_s
         until_s = self._read.invoked_s
         between = (read for read in reversed(self._history.reads) if since_s < read.completed_s < until_s)

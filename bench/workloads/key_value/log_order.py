@@ -61,7 +61,7 @@ Timed = TypeVar("Timed", Call, _IndexedWrite, Operation)
 
 
 def inversions(order: Sequence[Timed]) -> Iterator[tuple[Timed, Timed]]:
-    """Yield pairs of writes in which the first completed before the second was invoked, but follows it in `order`."""
+    """Yield (earlier, later) pairs of writes that `order` has reversed, although they did not overlap in time."""
     earliest = None
     for write in reversed(order):
         if earliest is None or write.completed_s < earliest.completed_s:

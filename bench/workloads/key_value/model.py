@@ -23,7 +23,7 @@ Exclusion = frozenset[tuple[str, int]]
 
 
 class VisibleWrite(NamedTuple):
-    """A write with values that have not been overwritten yet."""
+    """A write in the model's state, with those of its keys that no later write has overwritten."""
 
     kept: tuple[tuple[str, Any], ...]
     """The surviving keys and values, sorted by key."""
@@ -298,7 +298,7 @@ def patterns_of(call: Call) -> Iterator[Hashable]:
 
 
 def enabling_patterns(state: StoreState, call: Call) -> Iterator[Hashable]:
-    """Yield the lookup keys (see `patterns_of`) of writes that could make the call legal, single-key writes first."""
+    """Yield (function, key, expected index, value) of writes that could make the call legal, batches last."""
     values = (call.response,) if call.function in ("get", "read") else (ANY, None)
     for key, value, function in itertools.product(keys_of(call), values, ITEMS):
         write = state.last_write_to(key)
@@ -362,7 +362,7 @@ def _writers(calls: Sequence[Call]) -> dict[tuple[str, Any], list[int]]:
 
 
 def _anonymize(call: Call) -> Call:
-    """Clear the fields that do not affect the order: the client, and the time at which it gave up."""
+    """Return the call without its client and its timeout's time, so that duplicates of a request compare equal."""
     return call._replace(client=None, source=None, completed_s=call.completed_s if call.known else math.inf)
 
 

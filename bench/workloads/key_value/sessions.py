@@ -135,7 +135,7 @@ def batch_reads_are_atomic(evidence: Evidence) -> CheckResult:
 
 
 def _as_skipped_write(result: CheckResult, read: BoundedRead, key: str, evidence: Evidence) -> CheckResult | None:
-    """Return a fractured read's `result` reclassified if its node skipped a write to `key`, or else None.
+    """Return a non-atomic batch read's violation, reclassified if the node never applied a write to `key`, or None.
 
     The evidence is that the node returned a later state before the read began. If another node has the write, the
     replicas have diverged.

@@ -3,8 +3,6 @@
 A read or a conditional write observes a key. An unrecorded write can explain that observation only if it may have come
 after the key's last acknowledged write. Even then, a log index can show that the value is not a newer one. Without the
 observations that it can explain, a correct system's history passes every check.
-
-A *foreign* read is one of a key that no recorded request writes, after an unrecorded request. Any value may be right.
 """
 
 import bisect
@@ -28,14 +26,14 @@ def without_foreign_reads(evidence: Evidence) -> Evidence:
 
     A batch read keeps its other keys.
     """
-    foreign = _foreign_reads(evidence)
-    if not foreign:
+    uncheckable = _uncheckable_reads(evidence)
+    if not uncheckable:
         return evidence
     history = []
     for position, op in enumerate(evidence.history):
-        if position not in foreign:
+        if position not in uncheckable:
             history.append(op)
-        elif others := tuple(key for key in op.request.objects if key not in foreign[position]):
+        elif others := tuple(key for key in op.request.objects if key not in uncheckable[position]):
             history.append(replace(op, request=GetAll(others)))
     return dataclasses.replace(evidence, history=tuple(history))
 
@@ -45,7 +43,7 @@ def keys_of_other_clients(evidence: Evidence) -> list[CheckResult]:
     unrecorded = unrecorded_writes(evidence)
     if unrecorded.first_s == math.inf:
         return []
-    keys = set[str]().union(*_foreign_reads(evidence).values())
+    keys = set[str]().union(*_uncheckable_reads(evidence).values())
     for key, history in key_histories(evidence).items():
         first_s = min((write.invoked_s for write, _ in history.writes), default=math.inf)
         if history.writes and unrecorded.may_have_written(key, first_s):
@@ -57,23 +55,23 @@ def keys_of_other_clients(evidence: Evidence) -> list[CheckResult]:
     return [CheckResult(keys_of_other_clients.__name__, Verdict.SKIPPED, reason)]
 
 
-def _foreign_reads(evidence: Evidence) -> dict[int, set[str]]:
+def _uncheckable_reads(evidence: Evidence) -> dict[int, set[str]]:
     """Map each read's position in the history to its keys that only unrecorded clients may have written."""
     first_s = unrecorded_writes(evidence).first_s
     if first_s == math.inf:
         return {}
     written = {key for op in evidence.history if isinstance(op.request, WriteRequest) for key in op.request.objects}
-    foreign = {}
+    uncheckable = {}
     for position, op in enumerate(evidence.history):
         if isinstance(op.request, Get | GetAll) and op.ok and op.completed_s >= first_s:
             keys = set(op.request.objects) - written
             if keys:
-                foreign[position] = keys
-    return foreign
+                uncheckable[position] = keys
+    return uncheckable
 
 
 def check_certain_part(check: Check, evidence: Evidence, was_written: WasWritten) -> CheckResult:
-    """Run the check without the reads and write conditions that, by `was_written`, another client may have affected."""
+    """Run the check on the history without the reads and CAS conditions that unrecorded writes may have affected."""
     observations = _Observations(evidence, was_written)
     parts = [observations.certain_part(op) for op in evidence.history]
     history = tuple(part for part in parts if part is not None)

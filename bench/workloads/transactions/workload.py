@@ -221,7 +221,7 @@ def committed_appends_survive(evidence: Evidence) -> CheckResult:
 
 
 def _despite_other_clients(check: Check, evidence: Evidence, _: WasWritten) -> CheckResult | None:
-    """Return the check's result if it is a cycle that unrecorded clients cannot have caused, or else None.
+    """Return the check's result if it is a dependency cycle that unrecorded clients cannot cause, or else None.
 
     Such a cycle has no rw edge: if another client shortens a list, a later read seems to have missed an append.
     """
