@@ -63,13 +63,12 @@ def is_crash(exited: Exit, evidence: Evidence) -> bool:
 def _incidents(evidence: Evidence) -> Iterator[list[CrashEvent]]:
     """Yield the panics and the exit that ended each process as a list, and each survived panic as its own list."""
     panics = [logged for logged in evidence.records(Logged) if logged.panic]
+    window_s = recent_window_s(evidence)
     for end in evidence.records(Stopped):
         if isinstance(end, ShutDown) and end.is_clean:
             continue
         own = [panic for panic in panics if _belongs_to(panic, end, evidence)]
-        own = [
-            panic for panic in own if panic.at_s >= own[-1].at_s - recent_window_s(evidence)
-        ]  # It survived the others.
+        own = [panic for panic in own if panic.at_s >= own[-1].at_s - window_s]  # It survived the others.
         panics = [panic for panic in panics if panic not in own]
         own.sort(key=lambda panic: not BUG_LINES.search(panic.line))  # The first one names the crash.
         records: Sequence[Logged | Exit] = [*own, end] if isinstance(end, Exit) else own

@@ -493,9 +493,8 @@ def service_periods(evidence: Evidence) -> Iterator[Majority]:
 
 def _without_slowdowns(majority: Majority, evidence: Evidence, idle: Iterable[Interval] = ()) -> Iterator[Majority]:
     """Yield the parts of the majority's interval in which no fault delayed responses and clients were not `idle`."""
-    for since_s, until_s in gaps_between(
-        [*_slowed_intervals(majority, evidence), *idle], majority.since_s, majority.until_s
-    ):
+    excluded = [*_slowed_intervals(majority, evidence), *idle]
+    for since_s, until_s in gaps_between(excluded, majority.since_s, majority.until_s):
         yield Majority(since_s, until_s, majority.nodes)
 
 

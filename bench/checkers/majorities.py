@@ -140,9 +140,8 @@ def _configurations(evidence: Evidence) -> list[Members]:
     if traced:
         return traced
     initial_voters = Nodes(start.node for start in evidence.records(Started)).difference(evidence.spares)
-    return list(_polled_configurations(evidence, initial_voters)) or [
-        Members(0.0, node, initial_voters, Nodes()) for node in initial_voters
-    ]
+    polled = list(_polled_configurations(evidence, initial_voters))
+    return polled or [Members(0.0, node, initial_voters, Nodes()) for node in initial_voters]
 
 
 def _polled_configurations(evidence: Evidence, initial_voters: Nodes) -> Iterator[Members]:

@@ -43,9 +43,8 @@ def operator_requests_succeed(evidence: Evidence) -> list[CheckResult]:
 def _ineffective_attempts(requests: Sequence[Operation], evidence: Evidence) -> Iterator[tuple[list[Operation], float]]:
     """Yield (attempts, seconds) whenever a round retried an admin request in vain in an idle, healthy cluster."""
     writes = [(op.invoked_s, op.invoked_s) for op in evidence.history if op.request.access is Access.WRITE]
-    for (idle_s, busy_s), ended in itertools.product(
-        fault_free_periods(evidence, 0.0, writes), evidence.records(RoundEnded)
-    ):
+    idle = fault_free_periods(evidence, 0.0, writes)
+    for (idle_s, busy_s), ended in itertools.product(idle, evidence.records(RoundEnded)):
         attempts = [op for op in requests if max(idle_s, ended.since_s) <= op.invoked_s <= min(busy_s, ended.at_s)]
         if len(attempts) < MIN_ATTEMPTS or len({op.request.function for op in attempts}) > 1:
             continue

@@ -228,9 +228,8 @@ class _Log:
         other = next(claim for claim in claims if claim.value != first.value)
         if not gone:
             return self._result("skipped" if other.value is None else "diverged", first, other, claims)
-        if elsewhere := [
-            claim for claim in self._positions_of[first.value].values() if claim.position != first.position
-        ]:
+        elsewhere = [claim for claim in self._positions_of[first.value].values() if claim.position != first.position]
+        if elsewhere:
             return self._result("moved", first, elsewhere[0], claims)
         return self._result("lost", first, other, claims)
 
