@@ -21,7 +21,7 @@ from bench.core.operations import Operation
 from bench.core.text.phrases import short
 from bench.core.timeline import Status, Stopped
 from bench.core.verdict import Anomaly, CheckResult
-from bench.workloads.key_value.histories import Effect, KeyHistory, Replicas
+from bench.workloads.key_value.histories import Effect, KeyHistory, Replicas, key_histories
 from bench.workloads.key_value.requests import MISMATCH, Cas
 from faults.phrases import listed
 
@@ -34,17 +34,13 @@ NOT_DEFINITE = (
 
 
 def classify_wrong_read(
-    check: str,
-    evidence: Evidence,
-    history: KeyHistory,
-    read: Operation,
-    missed: Effect | None = None,
-    recovery_s: float = math.inf,
+    check: str, evidence: Evidence, read: Operation, missed: Effect | None = None, recovery_s: float = math.inf
 ) -> CheckResult | None:
     """Classify an incorrect read, for example as a lost write, and return the violation, or None if no anomaly fits.
 
     `check` names the result. `missed` is a write that the read must reflect. From `recovery_s` on, no fault was active.
     """
+    history = key_histories(evidence)[read.request.objects[0]]
     wrong = _WrongRead(check, history, read)
     if read.value is not None and not wrong.sources:
         if result := wrong.as_failed_write():

@@ -131,7 +131,7 @@ def wrong_reads(check: str, evidence: Evidence) -> list[CheckResult]:
         if first_miss is None:
             continue
         missed, read = first_miss
-        if result := classify_wrong_read(check, evidence, history, read, missed, recovery_s):
+        if result := classify_wrong_read(check, evidence, read, missed, recovery_s):
             results.append(result)
     return by_precedence(results)
 

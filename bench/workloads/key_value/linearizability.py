@@ -53,7 +53,7 @@ def _with_anomaly(result: CheckResult, evidence: Evidence) -> CheckResult | None
         for read in histories[key].reads:
             if read.completed_s != result.at_s and read.value not in refused:
                 continue
-            if named := classify_wrong_read(CHECK, evidence, histories[key], read):
+            if named := classify_wrong_read(CHECK, evidence, read):
                 return replace(result, reason=named.reason, anomaly=named.anomaly)
     return None
 

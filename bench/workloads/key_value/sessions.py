@@ -66,7 +66,7 @@ def stale_reads_were_written(evidence: Evidence) -> CheckResult:
         sources = [effect.write for effect in history.effects.get(read.value, ())]
         if read.value is not None and not any(write.invoked_s <= read.completed_s for write in sources):
             was_refused = not sources and any(value == read.value for _, value in history.writes)
-            named = classify_wrong_read(check, evidence, history, read) if was_refused else None
+            named = classify_wrong_read(check, evidence, read) if was_refused else None
             return named or _unwritten_value(check, history.key, read, sources)
         if len(sources) != 1 or not isinstance(sources[0].request, Cas):
             continue
