@@ -50,7 +50,7 @@ def enough_operations_succeed(evidence: Evidence) -> list[CheckResult]:
     return []
 
 
-def gaps_of(evidence: Evidence) -> list[WriteGap]:
+def write_gaps(evidence: Evidence) -> list[WriteGap]:
     """Return the gaps between acknowledged writes, longest first, not counting time in which the bench was frozen."""
     end_s = evidence.end_s
     writes = [op for op in evidence.history if op.request.access is Access.WRITE and op.invoked_s <= end_s]

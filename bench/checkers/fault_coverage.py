@@ -6,7 +6,7 @@ from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
 
-from bench.checkers.availability import gaps_of
+from bench.checkers.availability import write_gaps
 from bench.checkers.majorities import majorities
 from bench.core.analysis.periods import Period, fault_periods
 from bench.core.coverage import Coverage, RoundResult, unmet_preconditions
@@ -110,7 +110,7 @@ def rounds_with_unmet_precondition(evidence: Evidence) -> list[CheckResult]:
     ]
 
 
-def unfollowed_calls(evidence: Evidence) -> list[CheckResult]:
+def untracked_syscalls(evidence: Evidence) -> list[CheckResult]:
     """Return a SKIPPED result for each kernel interface that a node used and the syscall interceptor cannot track."""
     return [
         CheckResult(record.interface, Verdict.SKIPPED, record.effect) for record in evidence.records(UntrackedSyscall)
@@ -209,7 +209,7 @@ def _durations_ms(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Counter[s
 def _write_gaps_ms(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Counter[str]:
     """Return the longest time without an acknowledged write, by round name."""
     longest_ms = Counter[str]()
-    gaps = gaps_of(evidence)
+    gaps = write_gaps(evidence)
     for ended in rounds:
         overlaps_s = (min(gap.until_s, ended.at_s) - max(gap.since_s, ended.since_s) for gap in gaps)
         gap_ms = round(1000 * max(overlaps_s, default=0))
@@ -219,7 +219,7 @@ def _write_gaps_ms(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Counter[
 
 def _outages(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Iterator[tuple[float, str]]:
     """Yield (seconds, round name) for the longest times in which a healthy majority acknowledged no write."""
-    longest = gaps_of(evidence)[: GAPS_PER_ROUND * len(rounds)]
+    longest = write_gaps(evidence)[: GAPS_PER_ROUND * len(rounds)]
     for gap, majority in itertools.product(longest, majorities(evidence)):
         since_s = max(gap.since_s, majority.since_s)
         until_s = min(gap.until_s, majority.until_s)

@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from bench.checkers.availability import MAX_RETRY_DELAY_S, gaps_of
+from bench.checkers.availability import MAX_RETRY_DELAY_S, write_gaps
 from bench.checkers.followers import leaders_between
 from bench.checkers.majorities import ROUND_TRIPS, Majority, majorities, small_latencies
 from bench.checkers.notes import causes_since_s, recent_faults, with_expected_advice
@@ -114,7 +114,7 @@ def healthy_majority_is_available(evidence: Evidence) -> list[CheckResult]:
     outages = [outage for outage in suspected if outage is not None]
 
     reason = f"no outage of {deadline_s:g} s in {examined_s:.1f} s with a healthy majority"
-    if gaps := gaps_of(evidence):
+    if gaps := write_gaps(evidence):
         reason += f"; writes waited up to {gaps[0].lasted_s:.2f} s"
     if outages:
         why_skipped = f"each outage is waived, or reported by {RECOVERY}"

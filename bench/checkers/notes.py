@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from bench.checkers.fault_coverage import bypass_reason
 from bench.checkers.preconditions import precondition_of
-from bench.checkers.suspects import LOSSES, serving_node_notes, signature_of, without_bystanders
+from bench.checkers.suspects import LOSSES, serving_node_notes, signature_of, without_unrelated_faults
 from bench.core.analysis.periods import (
     Period,
     active_faults,
@@ -122,7 +122,7 @@ def with_expected_advice(result: CheckResult, evidence: Evidence, *entries: Expe
     return replace(result, advice=(*result.advice, line))
 
 
-def with_consequences(results: Sequence[CheckResult], evidence: Evidence) -> list[CheckResult]:
+def with_secondary_outage(results: Sequence[CheckResult], evidence: Evidence) -> list[CheckResult]:
     """Return the results. If another violation explains a failure to recover, mark that outage as secondary."""
     recoveries_s = {ended.since_s for ended in evidence.records(RecoveryFinished)}
     outages = (result for result in results if result.verdict is Verdict.OUTAGE)
@@ -173,7 +173,7 @@ def with_unread_data(results: Sequence[CheckResult], evidence: Evidence) -> list
     return _replacing(results, worst, noted)
 
 
-def with_clues(results: Sequence[CheckResult]) -> list[CheckResult]:
+def with_other_anomalies(results: Sequence[CheckResult]) -> list[CheckResult]:
     """Return the results, with anomalies such as two leaders noted on the first INVALID one, which reports show."""
     invalid = [result for result in by_precedence(results) if result.verdict is Verdict.INVALID]
     if not invalid:
@@ -191,7 +191,7 @@ def with_notes(result: CheckResult, evidence: Evidence) -> CheckResult:
         return result
     since_s = causes_since_s(result, evidence)
     at_s = evidence.end_s if result.at_s is None else result.at_s
-    suspects = without_bystanders(result, evidence)
+    suspects = without_unrelated_faults(result, evidence)
     notes = (
         *serving_node_notes(result, evidence),
         *_recent_fault_notes(result, suspects, since_s, at_s)[:MAX_FAULT_NOTES],

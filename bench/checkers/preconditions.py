@@ -94,7 +94,7 @@ def assumed_precondition(case: Case, violation: StoredViolation) -> Precondition
     return Precondition(faults=faults)
 
 
-def why_missed(precondition: Precondition, evidence: Evidence) -> str:
+def why_unmet(precondition: Precondition, evidence: Evidence) -> str:
     """Return which fault or request needed to reproduce a violation was missing from the run, or "" if none was."""
     hit = faults_that_hit(evidence)
     for kind in precondition.faults:

@@ -149,7 +149,7 @@ def signature_of(result: CheckResult, evidence: Evidence, since_s: float, at_s: 
     lost = cited_operations(result, evidence) if result.anomaly in LOSSES else []
     is_outage = result.verdict is Verdict.OUTAGE
     own = _primary_faults(result, evidence) if is_outage else []
-    suspects = without_bystanders(result, evidence) if is_outage else evidence
+    suspects = without_unrelated_faults(result, evidence) if is_outage else evidence
     periods = with_permanent_strands(cluster_fault_periods(suspects))
     around = [period for period in periods if period.overlaps(since_s, at_s)]
 
@@ -194,7 +194,7 @@ def _primary_faults(outage: CheckResult, evidence: Evidence) -> list[Fault]:
     return [fault for fault in faults if isinstance(fault, (*DISK_DAMAGE, ClockJump))]
 
 
-def without_bystanders(result: CheckResult, evidence: Evidence) -> Evidence:
+def without_unrelated_faults(result: CheckResult, evidence: Evidence) -> Evidence:
     """Return the evidence without the faults that cannot have contributed to the violation."""
     periods = fault_periods(evidence.timeline)
     if result.verdict is Verdict.OUTAGE and result.since_s is not None:

@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 
 from bench.checkers.liveness import RECOVERY
 from bench.checkers.notes import causes_since_s
-from bench.checkers.suspects import without_bystanders
+from bench.checkers.suspects import without_unrelated_faults
 from bench.core.analysis.periods import DECIMALS, disturbances, fault_periods
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Operation, Outcome
@@ -129,7 +129,7 @@ def black_box_causes(result: CheckResult, evidence: Evidence, at_s: float) -> Ex
     since_s = causes_since_s(result, evidence)
     # The log is shown by itself.
     timeline = tuple(
-        record for record in without_bystanders(result, evidence).timeline if not isinstance(record, Logged)
+        record for record in without_unrelated_faults(result, evidence).timeline if not isinstance(record, Logged)
     )
     observed = [event for event in of_black_box(replace(evidence, timeline=timeline)) if event.at_s <= at_s]
     observed.sort(key=lambda event: event.at_s)

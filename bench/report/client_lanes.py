@@ -10,7 +10,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from statistics import median
 
-from bench.checkers.availability import gaps_of
+from bench.checkers.availability import write_gaps
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome
 from bench.core.text import phrases
@@ -103,7 +103,7 @@ class ClientLanes:
 
     def _longest_gap(self) -> tuple[Span, ...]:
         """Return one bar for the longest period without an acknowledged write, or () if under `phrases.SLOW_S`."""
-        gap = next(iter(gaps_of(self._evidence)), None)
+        gap = next(iter(write_gaps(self._evidence)), None)
         if gap is None or gap.lasted_s < phrases.SLOW_S:
             return ()
         summary = f"{gap.lasted_s:.2f} s without an acknowledged write"

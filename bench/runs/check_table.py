@@ -52,7 +52,7 @@ def table(of_workload: Iterable[Check], of_test: Iterable[Check]) -> list[CheckR
         CheckRow(fault_coverage.no_bench_failure),
         CheckRow(checklist.recovery_checks_pass),
         CheckRow(availability.enough_operations_succeed),
-        CheckRow(fault_coverage.unfollowed_calls, CheckScope.LISTS_SKIPPED),
+        CheckRow(fault_coverage.untracked_syscalls, CheckScope.LISTS_SKIPPED),
         CheckRow(unrecorded.keys_of_other_clients, CheckScope.LISTS_SKIPPED),
         CheckRow(client_errors.client_errors, CheckScope.LISTS_SKIPPED),
         CheckRow(fault_coverage.without_packet_drops, CheckScope.LISTS_SKIPPED),

@@ -15,7 +15,7 @@ from bench.checkers.availability import enough_operations_succeed
 from bench.checkers.client_errors import unless_client_error
 from bench.checkers.fault_coverage import faults_hit, some_fault_hit
 from bench.checkers.liveness import healthy_majority_is_available, is_without_data, recovery_deadline_s
-from bench.checkers.notes import with_clues, with_consequences, with_notes, with_unread_data
+from bench.checkers.notes import with_notes, with_other_anomalies, with_secondary_outage, with_unread_data
 from bench.checkers.unrecorded import unless_explained, with_advice_on_requests, with_note_on_blocks
 from bench.core.analysis.other_clients import UnrecordedWrites
 from bench.core.analysis.periods import fault_periods
@@ -32,7 +32,7 @@ from bench.runs.store import CheckResults, RunState, StoredRun
 from bench.workloads import WORKLOADS, Provider, default_workload, supported_workloads
 from bench.workloads.custom import OWN_CHECK
 from bench.workloads.key_value import CLIENTS
-from bench.workloads.key_value.unrecorded import without_foreign_reads
+from bench.workloads.key_value.unrecorded import without_uncheckable_reads
 from bench.workloads.queue import no_message_is_lost
 
 LIMIT_S = 120.0
@@ -108,8 +108,8 @@ def check_all(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck | No
         *_results_of(skipped, evidence, run),
     ]
     noted = [with_notes(result, evidence) for result in results]
-    linked = [unless_client_error(result, evidence) for result in with_consequences(noted, evidence)]
-    return tuple(with_unread_data(with_clues(linked), evidence))
+    linked = [unless_client_error(result, evidence) for result in with_secondary_outage(noted, evidence)]
+    return tuple(with_unread_data(with_other_anomalies(linked), evidence))
 
 
 def check_last_test(checks: Iterable[AnyCheck], evidence: Evidence, since_s: float) -> tuple[CheckResult, ...]:
@@ -170,7 +170,7 @@ def _on_objects_in_use(history: Sequence[Operation], since_s: float) -> tuple[Op
 
 def _results_of(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck) -> Iterator[CheckResult]:
     for check in checks:
-        examined = without_foreign_reads(evidence) if check in CLIENTS else evidence
+        examined = without_uncheckable_reads(evidence) if check in CLIENTS else evidence
         for result in run(check, examined):
             if result.verdict.is_violation:
                 result = _despite_other_clients(result, check, examined, run)

@@ -17,7 +17,7 @@ from bench.backends.live.backend import LiveCluster
 from bench.checkers.client_errors import unless_client_error
 from bench.checkers.fault_coverage import coverage_of
 from bench.checkers.notes import with_notes
-from bench.checkers.preconditions import why_missed
+from bench.checkers.preconditions import why_unmet
 from bench.cluster.backend import fail_fast
 from bench.cluster.cluster import Cluster
 from bench.cluster.recovery.checklist import finished_recovery
@@ -535,7 +535,7 @@ def _unmet_precondition(spec: RunSpec, evidence: Evidence) -> str:
         return ""
     if spec.manifest.has_stack_hooks:
         return f"the stack hooks changed its timing; set {SWITCH}=0"
-    return why_missed(spec.precondition, evidence)
+    return why_unmet(spec.precondition, evidence)
 
 
 def _coverage(spec: RunSpec, results: CheckResults, evidence: Evidence) -> Coverage:

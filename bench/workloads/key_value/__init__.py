@@ -17,7 +17,7 @@ from bench.workloads.key_value import generators, sessions
 from bench.workloads.key_value.durability import acknowledged_writes_survive, unread_keys
 from bench.workloads.key_value.linearizability import linearizable
 from bench.workloads.key_value.requests import REQUEST_TYPES, Cas, Delete, Freshness, Get, GetAll, Put
-from bench.workloads.key_value.unrecorded import check_certain_part
+from bench.workloads.key_value.unrecorded import check_unaffected_part
 
 CONSISTENCY = (
     linearizable,
@@ -44,7 +44,7 @@ _workload = partial(
     read_copy=lambda keys: Get(keys[0]) if len(keys) == 1 else GetAll(tuple(keys)),
     checks=CONSISTENCY,
     final_checks=(acknowledged_writes_survive,),
-    despite_other_clients=check_certain_part,
+    despite_other_clients=check_unaffected_part,
     request_types=REQUEST_TYPES,
 )
 PLAIN = ("put", "get", "strong_consistency")

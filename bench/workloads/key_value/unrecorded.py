@@ -21,7 +21,7 @@ from bench.workloads.key_value.requests import Delete, DeleteAll, Get, GetAll, I
 from faults.phrases import some_of
 
 
-def without_foreign_reads(evidence: Evidence) -> Evidence:
+def without_uncheckable_reads(evidence: Evidence) -> Evidence:
     """Return the evidence without reads of keys that only unrecorded clients may have written.
 
     A batch read keeps its other keys.
@@ -70,10 +70,10 @@ def _uncheckable_reads(evidence: Evidence) -> dict[int, set[str]]:
     return uncheckable
 
 
-def check_certain_part(check: Check, evidence: Evidence, was_written: WasWritten) -> CheckResult:
+def check_unaffected_part(check: Check, evidence: Evidence, was_written: WasWritten) -> CheckResult:
     """Run the check on the history without the reads and CAS conditions that unrecorded writes may have affected."""
     observations = _Observations(evidence, was_written)
-    parts = [observations.certain_part(op) for op in evidence.history]
+    parts = [observations.unaffected_part(op) for op in evidence.history]
     history = tuple(part for part in parts if part is not None)
     return check(dataclasses.replace(evidence, history=history))
 
@@ -89,7 +89,7 @@ class _Observations:
         }
         self._indexes = {(key, write.modify_index) for key, writes in self._acknowledged.items() for write in writes}
 
-    def certain_part(self, op: Operation) -> Operation | None:
+    def unaffected_part(self, op: Operation) -> Operation | None:
         """Return `op` without the reads and conditions that unrecorded writes can explain, or None if that is all."""
         match op.request:
             case Get(key=key) if op.ok:

@@ -6,7 +6,7 @@ import math
 
 import pytest
 
-from bench.checkers.availability import enough_operations_succeed, gaps_of
+from bench.checkers.availability import enough_operations_succeed, write_gaps
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Invoke, Operation, Outcome, Response, WriteAttempt
 from bench.core.timeline import (
@@ -42,7 +42,7 @@ def write(since_s: float, until_s: float, response: Response = OK, *attempts: Wr
     ],
 )
 def test_a_gap_lasts_while_writes_wait_for_a_result(history: list[Operation], gaps: list[tuple[float, float]]) -> None:
-    found = gaps_of(Evidence(tuple(history), {}, (ScenarioEnded(9.0),)))
+    found = write_gaps(Evidence(tuple(history), {}, (ScenarioEnded(9.0),)))
     assert [(gap.since_s, gap.until_s) for gap in found] == gaps
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from bench.checkers.notes import with_clues, with_notes
+from bench.checkers.notes import with_notes, with_other_anomalies
 from bench.core.case import PlannedRound
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Response
@@ -158,7 +158,7 @@ def test_an_outage_is_named_after_its_rounds_own_fault(fault: AnyFault, needs: t
 
 def test_a_later_proof_that_shows_a_mechanism_is_a_note_on_the_first() -> None:
     proofs = [proof(Anomaly.REORDERED_WRITES, 22), proof(Anomaly.LOST_WRITE), proof(Anomaly.STALE_READ, 21)]
-    assert [result.notes for result in with_clues(proofs)] == [
+    assert [result.notes for result in with_other_anomalies(proofs)] == [
         (),
         ("a second finding: writes out of order: it failed",),
         (),

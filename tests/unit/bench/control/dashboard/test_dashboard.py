@@ -12,7 +12,7 @@ import pytest
 from flask.testing import FlaskClient
 
 from bench.backends.simulated.backend import SimulatedCluster
-from bench.checkers.availability import gaps_of
+from bench.checkers.availability import write_gaps
 from bench.control.api import control_app
 from bench.control.dashboard.pages import cluster_blueprint, with_cache
 from bench.control.dashboard.recent import TAIL_BYTES, WINDOW_S, RecentActivity
@@ -210,4 +210,4 @@ def test_outage_lasts_until_now_while_a_write_hangs() -> None:
         cluster.pause(cluster.wait_for_leader())
         cluster.history.invoked(99, "n1", Put("x", "1"), cluster.now_s)
         cluster.backend.pass_time(cluster.now_s + 5)
-        assert gaps_of(RecentActivity(cluster, {}).evidence())[0].lasted_s == pytest.approx(5)
+        assert write_gaps(RecentActivity(cluster, {}).evidence())[0].lasted_s == pytest.approx(5)
