@@ -124,12 +124,7 @@ def _parameter_converters(function: Callable[..., object]) -> dict[str, Converte
 @cache
 def _field_converters(kind: Any) -> dict[str, Converter]:
     annotations = typing.get_type_hints(kind, include_extras=True)
-    if issubclass(kind, msgspec.Struct):
-        names = kind.__struct_fields__
-    elif dataclasses.is_dataclass(kind):
-        names = [field.name for field in dataclasses.fields(kind)]
-    else:
-        names = kind._fields
+    names = kind._fields if issubclass(kind, tuple) else _field_defaults(kind)
     return {name: _converter(annotations[name]) for name in names}
 
 
