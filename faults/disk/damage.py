@@ -2,12 +2,11 @@
 
 import math
 import random
-import stat
 from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import NamedTuple
 
-from faults.disk.tracked_file import BLOCK_BYTES, ZEROS
+from faults.disk.tracked_file import BLOCK_BYTES, ZEROS, writable
 from faults.nodes import Damage
 
 
@@ -34,9 +33,8 @@ def damage_file(folder: Path, damage: Damage, pattern: str, rng: random.Random) 
     file_weights = [math.sqrt(sum(blocks.values())) for blocks in used.values()]
     (path,) = rng.choices(list(used), file_weights)
     (start,) = rng.choices(list(used[path]), list(used[path].values()))
-    status = path.stat()
-    path.chmod(status.st_mode | stat.S_IWUSR)  # Some programs make finished files read-only.
-    with path.open("r+b") as file:
+    size = path.stat().st_size
+    with writable(path), path.open("r+b") as file:
         file.seek(start)
         block = file.read(BLOCK_BYTES)
         within = rng.choice([index for index, byte in enumerate(block) if byte])
@@ -44,12 +42,11 @@ def damage_file(folder: Path, damage: Damage, pattern: str, rng: random.Random) 
         file.seek(offset)
         if damage is Damage.TRUNCATE:
             new_size = file.truncate()
-            length = status.st_size - new_size
+            length = size - new_size
         else:
             bit = 1 << rng.randrange(8)
             replacement = bytes([block[within] ^ bit]) if damage is Damage.FLIP else bytes(len(block))
             length = file.write(replacement)
-    path.chmod(status.st_mode)
     return DamagedRange(str(path.relative_to(folder)), offset, length)
 
 
