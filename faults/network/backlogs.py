@@ -46,7 +46,7 @@ class Backlogs:
         self.overdue: set[Route] = set()
         """The routes on which bytes have kept passing although a change was waiting for a stuck receiver."""
         self._servers = servers
-        self._marks: dict[int, tuple[float, int]] = {}
+        self._checkpoints: dict[int, tuple[float, int]] = {}
         """A recent time for each congested socket, and the bytes that its receiver had read by then."""
         self._read_while_waiting: dict[Stream, dict[int, int]] = {}
         """For each stream with a postponed change, the second in which its read counter first had each value."""
@@ -65,7 +65,7 @@ class Backlogs:
         ]
         backlogs = self._measure(changing)
         stuck = self._find_stuck(backlogs)
-        self._note_waiting({stream: backlogs[stream] for stream in stuck})
+        self._detect_overdue({stream: backlogs[stream] for stream in stuck})
         steps = {route: list(targets[route]) for route, _ in backlogs}
         for route, index in backlogs:
             old = applied[route][index]
@@ -100,18 +100,18 @@ class Backlogs:
     def _find_stuck(self, backlogs: Mapping[Stream, _Backlog]) -> set[Stream]:
         """Return the streams with a congested socket whose receiver has not read `PROGRESS_BYTES` lately."""
         now_s = time.monotonic()
-        recent = {inode: mark for inode, mark in self._marks.items() if now_s - mark[0] < PROGRESS_S}
-        self._marks = {}
+        recent = {inode: then for inode, then in self._checkpoints.items() if now_s - then[0] < PROGRESS_S}
+        self._checkpoints = {}
         stuck = set()
         for stream, backlog in backlogs.items():
             for inode in backlog.congested:
-                self._marks[inode] = recent.get(inode, (now_s, backlog.read[inode]))
-                _, read_then = self._marks[inode]
+                self._checkpoints[inode] = recent.get(inode, (now_s, backlog.read[inode]))
+                _, read_then = self._checkpoints[inode]
                 if backlog.read[inode] - read_then < PROGRESS_BYTES:
                     stuck.add(stream)
         return stuck
 
-    def _note_waiting(self, waiting: Mapping[Stream, _Backlog]) -> None:
+    def _detect_overdue(self, waiting: Mapping[Stream, _Backlog]) -> None:
         self._read_while_waiting = {stream: self._read_while_waiting.get(stream, {}) for stream in waiting}
         for (route, index), backlog in waiting.items():
             seconds = self._read_while_waiting[route, index]

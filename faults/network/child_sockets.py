@@ -89,9 +89,9 @@ class TcpSocket(socket.socket):
         (dropped,) = SK_MEMINFO_DROPS.unpack(self.getsockopt(socket.SOL_SOCKET, SO_MEMINFO, SK_MEMINFO_DROPS.size))
         return int(dropped)
 
-    def set_deaf(self, is_deaf: bool) -> None:
+    def drop_incoming(self, is_dropping: bool) -> None:
         """Start or stop dropping all incoming packets before TCP sees them, by requiring the highest TTL (RFC 5082)."""
-        self.setsockopt(socket.IPPROTO_IP, IP_MINTTL, MAX_TTL if is_deaf else 0)
+        self.setsockopt(socket.IPPROTO_IP, IP_MINTTL, MAX_TTL if is_dropping else 0)
 
     def set_keepalive(self, idle_s: int | None) -> None:
         """Send TCP keepalive probes after `idle_s` seconds without traffic. None turns them off."""
@@ -99,7 +99,7 @@ class TcpSocket(socket.socket):
             self.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, idle_s)
         self.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, idle_s is not None)
 
-    def keep_dialling(self) -> None:
+    def extend_connect_timeout(self) -> None:
         """Raise the connect timeout from two minutes to hours."""
         self.setsockopt(socket.IPPROTO_TCP, socket.TCP_SYNCNT, MAX_SYN_RETRIES)
 
@@ -185,14 +185,14 @@ def why_no_packet_drops() -> str | None:
         return f"pidfd_getfd is not available ({error}); {advice}"
     finally:
         child.kill()
-    if not _deaf_listener_drops():
+    if not _min_ttl_drops_packets():
         return "IP_MINTTL drops no packet here; use a Linux kernel with net.ipv4.ip_default_ttl below 255"
     return None
 
 
-def _deaf_listener_drops() -> bool:
+def _min_ttl_drops_packets() -> bool:
     with contextlib.suppress(OSError), TcpSocket() as listener, socket.socket() as client:
-        listener.set_deaf(True)
+        listener.drop_incoming(True)
         listener.bind((LOCALHOST, 0))
         listener.listen()
         client.setblocking(False)

@@ -2,15 +2,15 @@
 
     source node <--> [ socket | Toxiproxy | socket ] <--> target node
 
-A *deaf* socket drops every packet that its node sends (`TcpSocket.set_deaf`). That node gets no acknowledgement, so its
-kernel retransmits, blocks and times out as behind a firewall. A deaf listener drops attempts to connect.
+A cut socket drops every packet that its node sends (`TcpSocket.drop_incoming`). That node gets no acknowledgement, so
+its kernel retransmits, blocks and times out as behind a firewall. A cut listener drops attempts to connect.
 
 The firewall keeps a duplicate of each affected connection's sockets. Toxiproxy can then neither pass on a close, nor
-drop a socket that is still deaf. tools/network compares the result with nftables.
+close a socket that is still cut. tools/network compares the result with nftables.
 
 A proxy accepts its next connection only once it has reached the target for the previous one. If the target's accept
 queue is full, connections therefore wait in the proxy's own queue, where their sockets cannot be borrowed. A cut makes
-the dialling socket deaf, which keeps them there.
+the dialling socket drop packets, which keeps them there.
 """
 
 import math
@@ -46,22 +46,21 @@ TICK_S = 0.02
 
 
 @dataclass(eq=False)
-class _End:
+class _ProxySocket:
     """One of Toxiproxy's two sockets for a proxied connection: to the source node, or to the target node."""
 
     socket: TcpSocket
     route: Route
     node: str
-    """The node at its other end."""
+    """The node at the other end."""
     ports: tuple[int, int]
     """The node's port and the proxy's."""
-    deaf_since_s: float = math.inf
-    counters_then: TcpInfo | None = None
-    """Its counters when it became deaf."""
+    dropping_since_s: float = math.inf
+    counters_before_drops: TcpInfo | None = None
     stalls_s: float | None = None
-    """The time at which it becomes deaf under a cut of the other direction."""
+    """The time from which this socket drops packets too, if only the other direction is cut."""
     strands: int = 0
-    """The number of faults that have stranded it."""
+    """The number of faults that have stranded the connection."""
     is_reset: bool = False
     """Whether an RST waits for the cut to heal."""
 
@@ -74,8 +73,14 @@ class _End:
         return self.socket.info().state == SYN_SENT
 
     @property
-    def is_deaf(self) -> bool:
-        return self.deaf_since_s < math.inf
+    def is_dropping(self) -> bool:
+        return self.dropping_since_s < math.inf
+
+    def start_dropping(self) -> None:
+        if not self.is_dropping:
+            self.socket.drop_incoming(True)
+            self.dropping_since_s = time.monotonic()
+            self.counters_before_drops = self.socket.info()
 
 
 class Firewall:
@@ -93,14 +98,14 @@ class Firewall:
         self.held_inodes: set[int] = set()
         """The sockets that this process has held, now or earlier."""
         self._servers = servers
-        self._held: dict[bytes, _End] = {}
+        self._held: dict[bytes, _ProxySocket] = {}
         """The duplicated sockets, by cookie."""
         self._stand_ins: dict[Route, TcpSocket] = {}
         self._counted: dict[bytes, int] = {}
         """The kernel's count of dropped packets for each listener and held socket, as of the last scan."""
-        self._since_s: dict[tuple[Route, str], float] = {}
+        self._cut_since_s: dict[tuple[Route, str], float] = {}
         """The time since which a rule has dropped each sender's packets."""
-        self._changed_s: dict[str, float] = {}
+        self._rules_changed_s: dict[str, float] = {}
         """The time of the last change to each source's rules."""
         self._next_scan_s: dict[str, float] = {}
 
@@ -117,15 +122,15 @@ class Firewall:
             self._scan(source)
         for route, senders in merged.items():
             for sender in senders:
-                self._since_s.setdefault((route, sender), time.monotonic())
+                self._cut_since_s.setdefault((route, sender), time.monotonic())
 
     def keep_rules(self, rules: Rules) -> None:
         """Lift all rules except these, which `add_rules` must have added."""
         changed = [route for route in self.rules if self.rules[route] != rules.get(route)]
         self.rules = rules
-        for route, sender in list(self._since_s):
+        for route, sender in list(self._cut_since_s):
             if sender not in rules.get(route, ()):
-                del self._since_s[route, sender]
+                del self._cut_since_s[route, sender]
         self._note_change(changed)
         try:
             for source in _sources(changed):
@@ -136,7 +141,7 @@ class Firewall:
     def stand_in_for(self, routes: Collection[Route]) -> None:
         """Make the disabled proxies of `routes`, and no others, drop connection attempts, by listening in their place.
 
-        An enabled proxy would pass connections until its listener is deaf. Raises ToxiproxyError if a port is taken.
+        An enabled proxy would pass connections until its listener drops them. Raises ToxiproxyError for a taken port.
         """
         for route in self._stand_ins.keys() - routes:
             with self._stand_ins.pop(route) as listener:
@@ -145,7 +150,7 @@ class Firewall:
                 listener.shutdown(socket.SHUT_RDWR)  # A fork of this process would keep the port from Toxiproxy.
         for route in routes - self._stand_ins.keys():
             if not self._servers[route.link.source].is_stopped:
-                self._stand_ins[route] = _deaf_listener(route)
+                self._stand_ins[route] = _dropping_listener(route)
                 self._count_drops(route, self._stand_ins[route])
 
     # Faults of open connections
@@ -155,7 +160,7 @@ class Firewall:
         stranded = self._hold_connections(routes)
         for end in stranded:
             end.strands += 1
-            _deafen(end)
+            end.start_dropping()
 
         def release(some: Collection[Route]) -> None:
             for end in stranded:
@@ -203,7 +208,7 @@ class Firewall:
         for source, due_s in list(self._next_scan_s.items()):
             if due_s <= now_s:
                 is_quiet = self._scan(source)
-                age_s = now_s - self._changed_s[source]
+                age_s = now_s - self._rules_changed_s[source]
                 self._next_scan_s[source] = now_s + min(age_s, RESCAN_S)
                 if is_quiet and age_s > RESCAN_S and source not in _sources(self.rules):
                     del self._next_scan_s[source]
@@ -214,7 +219,7 @@ class Firewall:
     def clear(self) -> None:
         """Remove all rules and close duplicated sockets. The originals still drop packets, so stop Toxiproxy too."""
         self.rules = {}
-        self._since_s.clear()
+        self._cut_since_s.clear()
         self._next_scan_s.clear()
         self.stand_in_for([])
         for end in self._held.values():
@@ -225,12 +230,12 @@ class Firewall:
 
     def _note_change(self, routes: Iterable[Route]) -> None:
         for source in _sources(routes):
-            self._changed_s[source] = time.monotonic()
+            self._rules_changed_s[source] = time.monotonic()
             self._next_scan_s[source] = time.monotonic() + TICK_S
 
     # Socket discovery
 
-    def _hold_connections(self, routes: Collection[Route]) -> list[_End]:
+    def _hold_connections(self, routes: Collection[Route]) -> list[_ProxySocket]:
         """Duplicate and return Toxiproxy's sockets for these routes, including connections that are just opening."""
         began_s = stalls.awake_s()
         quiet_scans = dict.fromkeys(_sources(routes), 0)
@@ -250,10 +255,10 @@ class Firewall:
         """Apply the rules to the sockets of `source`'s Toxiproxy, and keep duplicates for the routes in `holding`.
 
         Returns False if the server may be in the middle of opening a connection on one of those. Without `holding`,
-        returns False if any connection waits to be accepted, since it may have inherited deafness.
+        returns False if any connection waits to be accepted, since it may have inherited its listener's drops.
         """
         server = self._servers[source]
-        seen: dict[tuple[Route, str], list[TcpInfo]] = defaultdict(list)
+        connections: dict[tuple[Route, str], list[TcpInfo]] = defaultdict(list)
         accepting: set[Route | None] = set()
         blocked: set[Route] = set()
         for borrowed in server.borrow_sockets():
@@ -267,12 +272,14 @@ class Firewall:
                     if dialled := self._block_dial(server, borrowed):
                         blocked.add(dialled)
                 elif end := self._held.get(borrowed.cookie) or _identify(server, borrowed):
-                    seen[end.route, end.node].append(info)
+                    connections[end.route, end.node].append(info)
                     self._filter_connection(end, hold=end.route in holding)
         if accepting - blocked:
             return False
         for route in set(holding) - blocked:
-            if _may_be_dialling(server, to_source=seen[route, source], to_target=seen[route, route.link.target]):
+            if _may_be_dialling(
+                server, to_source=connections[route, source], to_target=connections[route, route.link.target]
+            ):
                 return False
         return True
 
@@ -280,7 +287,7 @@ class Firewall:
         route = server.routes_by_listener.get(listener.local_address())
         if route is not None:
             self._count_drops(route, listener)
-            listener.set_deaf(route in self.rules)
+            listener.drop_incoming(route in self.rules)
         return route
 
     def _block_dial(self, server: ToxiproxyServer, dialling: TcpSocket) -> Route | None:
@@ -294,30 +301,32 @@ class Firewall:
             return None
         end = self._held.get(dialling.cookie)
         if end is None:
-            end = _End(dialling, route, route.link.target, (remote.port, dialling.local_address().port))
+            end = _ProxySocket(dialling, route, route.link.target, (remote.port, dialling.local_address().port))
             self._hold(end)
-        end.socket.keep_dialling()
-        _deafen(end)
+        end.socket.extend_connect_timeout()
+        end.start_dropping()
         return route if end.is_dialling else None
 
-    def _hold(self, end: _End) -> None:
+    def _hold(self, end: _ProxySocket) -> None:
         end.socket = TcpSocket(fileno=end.socket.detach())
         end.socket.set_keepalive(None)  # Toxiproxy's own probes would reveal a dead peer.
         self._held[end.socket.cookie] = end
         self.held_inodes.add(os.fstat(end.socket.fileno()).st_ino)
         self._count_drops(end.route, end.socket)
 
-    def _filter_connection(self, end: _End, *, hold: bool) -> None:
+    def _filter_connection(self, end: _ProxySocket, *, hold: bool) -> None:
         senders = self.rules.get(end.route, ())
         if end.socket.cookie not in self._held:
             if end.node not in senders:
-                end.socket.set_deaf(False)  # A connection that opens just as a cut begins inherits from its listener.
+                end.socket.drop_incoming(
+                    False
+                )  # A connection that opens just as a cut begins inherits from its listener.
             if not (senders or hold):
                 return
             self._hold(end)
-        if end.node in senders and not end.is_deaf:
-            _deafen(end)
-            cut_s = self._since_s.get((end.route, end.node), math.inf)
+        if end.node in senders and not end.is_dropping:
+            end.start_dropping()
+            cut_s = self._cut_since_s.get((end.route, end.node), math.inf)
             if _received_s(end.socket) > cut_s + TICK_S:
                 self.leaks.add(end.route)
 
@@ -332,25 +341,27 @@ class Firewall:
             self.dropped[route] += total - counted
             self._counted[cookie] = total
 
-    def _inspect(self, end: _End) -> None:
+    def _inspect(self, end: _ProxySocket) -> None:
         """Count the packets that a cut socket has dropped, and record a leak if data has arrived despite the cut."""
-        if end.counters_then is None:
+        if end.counters_before_drops is None:
             return
         dropped = end.socket.dropped_packets()
         counters = end.socket.info()
-        self._count_up_to(end.route, end.socket.cookie, dropped - _old_acknowledgements(end.counters_then, counters))
+        self._count_up_to(
+            end.route, end.socket.cookie, dropped - _old_acknowledgements(end.counters_before_drops, counters)
+        )
         # Each sign alone misleads: a segment can be on its way into TCP, and ticks lag on a busy virtual machine.
-        has_more = counters.segments_received > end.counters_then.segments_received
-        if has_more and _received_s(end.socket) > end.deaf_since_s + TICK_S:
+        has_more = counters.segments_received > end.counters_before_drops.segments_received
+        if has_more and _received_s(end.socket) > end.dropping_since_s + TICK_S:
             self.leaks.add(end.route)
 
     def _stall_other_directions(self) -> None:
         """Under a one-way cut, also drop the reverse direction once TCP would stall for lack of acknowledgements."""
-        hearing = [end for end in self._held.values() if not end.is_deaf]
-        due_s = keepalives_due_s() if any(end.stalls_s is None for end in hearing) else {}
+        passing = [end for end in self._held.values() if not end.is_dropping]
+        due_s = keepalives_due_s() if any(end.stalls_s is None for end in passing) else {}
         now_s = time.monotonic()
-        for end in hearing:
-            cut_s = min(self._since_s.get((end.route, node), now_s) for node in end.route.link)
+        for end in passing:
+            cut_s = min(self._cut_since_s.get((end.route, node), now_s) for node in end.route.link)
             if end.stalls_s is None:
                 probe_s = now_s + due_s.get(end.ports, math.inf)
                 end.stalls_s = max(cut_s + STALL_S, probe_s - STALL_S)
@@ -358,7 +369,7 @@ class Firewall:
             if received_s > cut_s:
                 end.stalls_s = min(end.stalls_s, received_s + STALL_S)
             if end.stalls_s <= now_s:
-                _deafen(end)
+                end.start_dropping()
 
     def _release(self) -> None:
         """Stop dropping packets on sockets that no fault affects any more, send due resets, and close duplicates."""
@@ -371,7 +382,7 @@ class Firewall:
                 end.socket.reset()
         for end in released:
             with end.socket:
-                end.socket.set_deaf(False)
+                end.socket.drop_incoming(False)
                 del self._held[end.socket.cookie]
                 del self._counted[end.socket.cookie]
 
@@ -380,24 +391,17 @@ def _sources(routes: Iterable[Route]) -> set[str]:
     return {route.link.source for route in routes}
 
 
-def _deaf_listener(route: Route) -> TcpSocket:
+def _dropping_listener(route: Route) -> TcpSocket:
     listener = TcpSocket()
     try:
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        listener.set_deaf(True)
+        listener.drop_incoming(True)
         listener.bind(route.listen)
         listener.listen()
     except OSError as error:
         listener.close()
         raise ToxiproxyError(f"cannot listen on {route.listen} for {route.name}: {error.strerror}") from error
     return listener
-
-
-def _deafen(end: _End) -> None:
-    if not end.is_deaf:
-        end.socket.set_deaf(True)
-        end.deaf_since_s = time.monotonic()
-        end.counters_then = end.socket.info()
 
 
 def _old_acknowledgements(then: TcpInfo, now: TcpInfo) -> int:
@@ -413,12 +417,12 @@ def _old_acknowledgements(then: TcpInfo, now: TcpInfo) -> int:
     return 1 + repeated
 
 
-def _identify(server: ToxiproxyServer, borrowed: TcpSocket) -> _End | None:
+def _identify(server: ToxiproxyServer, borrowed: TcpSocket) -> _ProxySocket | None:
     """Return a Toxiproxy socket with its route and node, or None if it is not part of a proxied connection."""
     local = borrowed.local_address()
     remote = borrowed.remote_address()
     if remote.port and (found := server.identify(local, remote)):
-        return _End(borrowed, *found, ports=(remote.port, local.port))
+        return _ProxySocket(borrowed, *found, ports=(remote.port, local.port))
     return None
 
 
@@ -443,7 +447,7 @@ def _received_s(connection: TcpSocket) -> float:
     return now_s - info.received_ms_ago / 1000
 
 
-def _relay_half_open(ends: Collection[_End]) -> None:
+def _relay_half_open(ends: Collection[_ProxySocket]) -> None:
     """Set socket options so that a node detects a half-open connection as it would without a proxy.
 
     The proxy's kernel acknowledges the node's keepalive probes, so the proxy must probe the peer as soon. If the peer

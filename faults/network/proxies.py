@@ -31,7 +31,7 @@ from faults.unpatched import time
 
 T = TypeVar("T")
 BLACKHOLED = LinkState(cut=Mode.BLACKHOLE)
-AMPLE_ROOM = 32
+SAFE_QUEUE_ROOM = 32
 """The free space above which an accept queue can take all connections that are still in its proxy."""
 HANDOVER_S = 0.05
 """The longest wait for a proxy to pass its new connections on to a target whose accept queue is nearly full."""
@@ -74,16 +74,16 @@ class ToxiproxyNetwork:
         """The attempts to connect, and the open connections that a fault has closed."""
         self._by_port = {route.listen.port: route for route in self.routes}
         self._down = frozenset[str]()
-        self._ended = frozenset[str]()
+        self._just_exited = frozenset[str]()
         """Nodes that have exited since the last update of the proxies."""
         self._closed = frozenset[Route]()
         """Routes whose target does not listen."""
         self._unpowered = Counter[str]()
         self._booting = frozenset[Route]()
         """Closed routes whose target is back from a power loss. Disabling them would end half-open connections."""
-        self._crowded = frozenset[Route]()
+        self._queue_full = frozenset[Route]()
         """Routes whose target has a full accept queue. Their proxies drop attempts to connect, as its kernel does."""
-        self._backed_up = frozenset[Route]()
+        self._retransmitting = frozenset[Route]()
         """Healed routes that keep their toxics until TCP delivers again. A removal would block, and then lose bytes."""
         self._changed_by_user = frozenset[Route]()
         """Routes that keep their toxics until the active faults include the user's change."""
@@ -306,13 +306,13 @@ class ToxiproxyNetwork:
             return True
         if not host.is_listening(route.upstream):
             return self._toxics.applied[route].is_held or not host.is_listening(route.listen)
-        is_shut = route in self._firewall.rules or not host.is_listening(route.listen)
+        is_closed = route in self._firewall.rules or not host.is_listening(route.listen)
         with contextlib.suppress(ToxiproxyError, OSError):  # The next poll reports it.
-            if is_shut and self._state_of(route).cut is not Mode.REFUSE:
+            if is_closed and self._state_of(route).cut is not Mode.REFUSE:
                 self.sync_with_nodes()
-            if self._drops_packets and route not in self._crowded and self._fills_queue(route):
+            if self._drops_packets and route not in self._queue_full and self._fills_queue(route):
                 with self.faults.lock:
-                    self._crowded |= {route}
+                    self._queue_full |= {route}
                     self._is_applied = False
                     self.sync_with_nodes()
         return True
@@ -323,11 +323,11 @@ class ToxiproxyNetwork:
         was_idle = False
         while True:
             target = accept_queue(route.upstream)
-            if target is None or target.room > AMPLE_ROOM:
+            if target is None or target.room > SAFE_QUEUE_ROOM:
                 return False
             own = accept_queue(route.listen)
-            on_their_way = own.waiting + 1 if own else 0  # The proxy may have accepted one more.
-            if not target.room or target.room > on_their_way or was_idle or time.monotonic() > deadline_s:
+            in_transit = own.waiting + 1 if own else 0  # The proxy may have accepted one more.
+            if not target.room or target.room > in_transit or was_idle or time.monotonic() > deadline_s:
                 return not target.room
             time.sleep(SETTLE_POLL_S)
             was_idle = not self._servers[route.link.source].is_busy()
@@ -349,7 +349,7 @@ class ToxiproxyNetwork:
         if not (self._down or was_down or was_closed):
             self._booting = frozenset()
             return False
-        self._ended |= self._down - was_down
+        self._just_exited |= self._down - was_down
         self._closed = frozenset(
             route
             for route in self.routes
@@ -362,10 +362,10 @@ class ToxiproxyNetwork:
 
     def _poll_queues(self) -> bool:
         """Unmark the routes whose target no longer has a full accept queue. Return whether there were any."""
-        was_crowded = self._crowded
-        queues = {route: accept_queue(route.upstream) for route in was_crowded}
-        self._crowded = frozenset(route for route, queue in queues.items() if queue and not queue.room)
-        return self._crowded != was_crowded
+        was_full = self._queue_full
+        queues = {route: accept_queue(route.upstream) for route in was_full}
+        self._queue_full = frozenset(route for route, queue in queues.items() if queue and not queue.room)
+        return self._queue_full != was_full
 
     # From faults to rules and toxics
 
@@ -410,7 +410,7 @@ class ToxiproxyNetwork:
         for route, streams in wanted.items():
             senders = [node for node, state in zip(route.link, streams, strict=True) if state.cut is Mode.BLACKHOLE]
             is_disabled = streams.is_refused or self._toxics.applied[route].is_refused
-            takes_no_connection = route in self._booting or route in self._crowded
+            takes_no_connection = route in self._booting or route in self._queue_full
             if senders or (takes_no_connection and not is_disabled):
                 rules[route] = frozenset(senders)
         return rules
@@ -424,7 +424,7 @@ class ToxiproxyNetwork:
         """Apply the active faults, or as much of them as Toxiproxy can take now."""
         self._is_applied = False
         is_complete = self._apply_once()
-        if self._backed_up:  # Their sockets are no longer deaf, and most have nothing to retransmit.
+        if self._retransmitting:  # Their sockets pass packets again, and most have nothing to retransmit.
             is_complete = self._apply_once()
         self._is_applied = is_complete
 
@@ -436,8 +436,8 @@ class ToxiproxyNetwork:
         wanted = {route: self._wanted(route) for route in self.routes}
         rules = self._rules(wanted)
         self._firewall.add_rules(rules)
-        self._backed_up = self._find_backed_up(rules)
-        for route in self._backed_up:
+        self._retransmitting = self._find_retransmitting(rules)
+        for route in self._retransmitting:
             if not adds_cut(self._toxics.applied[route], wanted[route]):
                 wanted[route] = self._toxics.applied[route]
         disabled = {route for route, streams in self._toxics.applied.items() if streams.is_refused}
@@ -448,20 +448,20 @@ class ToxiproxyNetwork:
             if not wanted[route].is_held:
                 wanted[route] = wanted[route].refusing()
         wanted |= {route: self._toxics.applied[route] for route in self._changed_by_user}
-        abandoned = [route for route in self.routes if route.link.source in self._ended]
+        abandoned = [route for route in self.routes if route.link.source in self._just_exited]
         steps = self._backlogs.next_steps(self._toxics.applied, wanted)
         self._toxics.apply(wanted | steps, filtered=rules.keys(), closed=self._closed, abandoned=abandoned)
-        self._ended = frozenset()
+        self._just_exited = frozenset()
         self._firewall.keep_rules(rules)
-        return not (self._backed_up or steps)
+        return not (self._retransmitting or steps)
 
-    def _find_backed_up(self, rules: Rules) -> frozenset[Route]:
+    def _find_retransmitting(self, rules: Rules) -> frozenset[Route]:
         """Return the routes whose toxics cannot be removed yet, because TCP has not resumed after a blackhole.
 
         `rules` are the firewall rules that are about to apply.
         """
         healing = {route for route, senders in self._firewall.rules.items() if senders.difference(rules.get(route, ()))}
-        waiting = self._firewall.retransmitting(self._backed_up)
+        waiting = self._firewall.retransmitting(self._retransmitting)
         return frozenset(self._toxics.buffering(healing | waiting))
 
     def _call_with_restart(self, request: Callable[[], T]) -> T:

@@ -34,7 +34,7 @@ START_POLL_S = 0.002
 ORPHAN_EXIT_S = 2.0
 """The wait for a killed server that has no supervisor. If it still has its port then, the next start fails."""
 ENVIRONMENT = {"LOG_LEVEL": "warn", "GODEBUG": "multipathtcp=0", "GOMAXPROCS": "1"}
-"""Go's listeners use Multipath TCP by default, whose sockets cannot be made deaf.
+"""Go's listeners use Multipath TCP by default, whose sockets cannot be made to drop packets.
 
 With several processors, Go wakes further threads for each message, which costs more than forwarding it.
 """
