@@ -45,7 +45,7 @@ def walk(root: Path) -> dict[Path, os.stat_result]:
     return found
 
 
-def synced_tree(present: Tree, listings: Listings) -> Tree:
+def synced_tree(current: Tree, listings: Listings) -> Tree:
     """Return the tree after a power loss: each folder's synced `listings`, minus the old names of synced renames."""
     listed: Tree = {}
 
@@ -55,12 +55,12 @@ def synced_tree(present: Tree, listings: Listings) -> Tree:
             for name, child in listings.get(inode, {}).items():
                 descend(path / name, child)
 
-    if present:
-        root = next(iter(present))
-        descend(root, present[root])
+    if current:
+        root = next(iter(current))
+        descend(root, current[root])
     # A rename is atomic: once the new name is durable, the old one does not return, even in another folder.
-    settled = {inode for path, inode in listed.items() if present.get(path) == inode}
-    old_names = {path for path, inode in listed.items() if inode in settled and present.get(path) != inode}
+    settled = {inode for path, inode in listed.items() if current.get(path) == inode}
+    old_names = {path for path, inode in listed.items() if inode in settled and current.get(path) != inode}
     return {path: inode for path, inode in listed.items() if old_names.isdisjoint((path, *path.parents))}
 
 
@@ -69,9 +69,9 @@ def differences(first: Tree, second: Tree) -> list[Path]:
     return sorted(path for path in first.keys() | second.keys() if first.get(path) != second.get(path))
 
 
-def rebuild(present: Tree, wanted: Tree, files: Mapping[Inode, TrackedFile]) -> None:
-    """Change the files on disk from the tree `present` to `wanted`, restoring missing entries from `files`."""
-    for path in differences(present, wanted):
+def rebuild(current: Tree, wanted: Tree, files: Mapping[Inode, TrackedFile]) -> None:
+    """Change the files on disk from the tree `current` to `wanted`, restoring missing entries from `files`."""
+    for path in differences(current, wanted):
         remove(path)
     for path, inode in wanted.items():
         if not os.path.lexists(path) and inode in files:

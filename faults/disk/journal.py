@@ -49,10 +49,9 @@ class PendingChange:
     It is recorded before its syscall runs, so `undo` must also work if the syscall failed.
     """
 
-    keep: Callable[[], object] = _do_nothing
-    """Runs when the change is committed."""
+    on_commit: Callable[[], object] = _do_nothing
     undo: Callable[[], object] = _do_nothing
-    """Runs when a power loss comes first."""
+    """Runs if the power fails before the commit."""
     resized: TrackedFile | None = None
     removed: dict[Path, TrackedFile] = field(default_factory=dict)
     at_ns: int = field(default_factory=file_clock_ns)
@@ -91,11 +90,11 @@ class Journal:
             self._add(PendingChange(undo=lambda: remove(path)))
 
     def record_removal(self, path: Path) -> None:
-        self._add(self._removal(path))
+        self._add(self._removal_change(path))
 
     def record_rename(self, source: Path, target: Path, max_bytes: int) -> None:
         """Record a rename. `max_bytes` limits the memory for saving the content that the rename makes durable."""
-        removal = self._removal(target)
+        removal = self._removal_change(target)
         mode = source.lstat().st_mode
 
         def undo() -> None:
@@ -109,12 +108,12 @@ class Journal:
         change = PendingChange(undo=undo, removed=removal.removed)
         if change.removed and source.is_file():
             file = self._track(source)
-            if file.awaits_blocks():  # auto_da_alloc writes its data, which becomes durable with the rename.
+            if file.has_delayed_allocation():  # auto_da_alloc writes its data, which becomes durable with the rename.
                 written = copy.copy(file)
                 written.record_sync(os.fstat(file.descriptor))
                 written.copy(max_bytes)
                 change.resized = file
-                change.keep = partial(file.take_copy_of, written)
+                change.on_commit = partial(file.adopt_synced_content, written)
                 file.allocated_bytes = written.allocated_bytes
         self._add(change)
 
@@ -124,7 +123,7 @@ class Journal:
         before = path.stat()
         file.allocated_bytes = min(file.allocated_bytes, round_up(size, BLOCK_BYTES))
 
-        def keep() -> None:
+        def on_commit() -> None:
             if size != before.st_size:
                 file.resize_copy(size)
             if not size:
@@ -132,7 +131,7 @@ class Journal:
                 with contextlib.suppress(OSError):  # The caller has exited.
                     self._rewritten[file] += filter(file.is_opened_by, descriptors.iterdir())
 
-        self._add(PendingChange(keep, resized=file, before=before))
+        self._add(PendingChange(on_commit, resized=file, before=before))
 
     def record_allocation(self, path: Path, end: int, *, grows: bool) -> None:
         """Record an `fallocate` up to the offset `end`. `grows` says whether the call also extends the file's size."""
@@ -168,13 +167,13 @@ class Journal:
         self.changes = [change for change in self.changes if not change.is_truncation_that_never_ran()]
 
     def commit(self) -> None:
-        self._notice_closes()
-        self._keep(len(self.changes))
+        self._queue_closed_files()
+        self._commit_oldest(len(self.changes))
         self._committed_ns = file_clock_ns()
 
     def run_timer(self) -> None:
-        self._notice_closes()
-        self._keep(self._count_until(file_clock_ns() - COMMIT_NS))
+        self._queue_closed_files()
+        self._commit_oldest(self._count_until(file_clock_ns() - COMMIT_NS))
 
     def lose_power(self, rng: random.Random | None, committed_ns: int) -> list[PendingChange]:
         """Commit the changes that survive a power loss, and return the others for the caller to undo, newest first.
@@ -182,13 +181,13 @@ class Journal:
         Changes up to the time `committed_ns`, or older than `COMMIT_NS`, survive. With `rng`, a few more may survive.
         """
         if count := self._count_until(max(committed_ns, file_clock_ns() - COMMIT_NS)):
-            self._keep(count)
+            self._commit_oldest(count)
         if self.changes and rng and rng.random() < LATE_COMMIT_CHANCE:
-            self._keep(rng.randrange(len(self.changes)))
-            self.changes.pop(0).keep()  # The commit follows this call at once, before any write or close.
+            self._commit_oldest(rng.randrange(len(self.changes)))
+            self.changes.pop(0).on_commit()  # The commit follows this call at once, before any write or close.
         return self.changes[::-1]
 
-    def _notice_closes(self) -> None:
+    def _queue_closed_files(self) -> None:
         """Queue a write-back for each file that was truncated to zero and has since been closed (auto_da_alloc)."""
         for file, descriptors in list(self._rewritten.items()):
             if descriptors and not any(map(file.is_opened_by, descriptors)):
@@ -205,18 +204,18 @@ class Journal:
     def _add(self, change: PendingChange) -> None:
         self.changes.append(change)
         if len(self.changes) > MAX_CHANGES:
-            self._keep(1)
+            self._commit_oldest(1)
 
-    def _keep(self, count: int) -> None:
+    def _commit_oldest(self, count: int) -> None:
         """Commit the oldest `count` changes, and write back the rewritten files that are closed."""
         for _ in range(count):
-            self.changes.pop(0).keep()
+            self.changes.pop(0).on_commit()
         for file, descriptors in list(self._rewritten.items()):
             if not descriptors and not self._is_resized(file):
                 self._write_back(file)
                 del self._rewritten[file]
 
-    def _removal(self, path: Path) -> PendingChange:
+    def _removal_change(self, path: Path) -> PendingChange:
         """Return a change whose `undo` restores the file, folder or symbolic link that is now at `path`."""
         link = path.readlink() if path.is_symlink() else None
         file = self._track(path) if not link and (path.is_file() or path.is_dir()) else None

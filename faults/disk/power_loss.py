@@ -62,14 +62,14 @@ class SyncTracker:
         self._files: dict[Inode, TrackedFile] = {}
         self._memory_bytes = 0
         self._chunk_file: ChunkFile | None = None
-        self._behind: set[TrackedFile] = set()
+        self._stale_files: set[TrackedFile] = set()
         self._listings: dict[Inode, dict[str, Inode]] = {}
         self._journal = Journal(self._track, self._write_back)
         self._sizes: dict[TrackedFile, int] = {}
         """Each file's size before the oldest uncommitted journal change."""
         self.not_followed: dict[str, str] = {}
         """The I/O interfaces that the node has used and that escape some faults, each with the consequence."""
-        self._why_blind = ""
+        self._tracking_error = ""
         """The error that made the tracker miss a sync. While it is set, the synced content of all files is unknown."""
         self._stamps: dict[Path, tuple[int, int, int]] = {}
         """Each file's inode, size and ctime when the node last started or exited."""
@@ -87,7 +87,7 @@ class SyncTracker:
             for inode in list(self._files):
                 self._drop(inode)
             self._stamps = {}
-            self._why_blind = ""
+            self._tracking_error = ""
             self._budget_s = COPY_BURST_S
             self._journal = Journal(self._track, self._write_back)
 
@@ -114,7 +114,7 @@ class SyncTracker:
             self._stamps = self._read_stamps()
 
     def assume_synced(self) -> None:
-        """Count the folder's present content as synced. The node may be running."""
+        """Count the folder's current content as synced. The node may be running."""
         with self._lock:
             self._stamps = self._read_stamps()
             self._was_written = False
@@ -160,7 +160,7 @@ class SyncTracker:
                 return True
             self._journal.commit()  # The failure must not undo a truncation.
             file = self._track(path)
-            if file.is_behind:
+            if file.copy_is_stale:
                 self._write_back(file)
                 return False
             if not self._why_unknown(file):
@@ -192,7 +192,7 @@ class SyncTracker:
                 self._sync_each(self._untracked_paths(paths[0]))
             if self.model != "ext4" or not any(is_inside):
                 return
-            self._note_sizes()
+            self._record_sizes()
             if kind == "exchange" or (kind == "rename" and not all(is_inside)):  # These cannot be undone.
                 self._journal.commit()
             elif kind == "rename":
@@ -209,7 +209,7 @@ class SyncTracker:
         """
         with self._lock:
             if self.model == "ext4" and path.is_file() and path.resolve().is_relative_to(self.folder.resolve()):
-                self._note_sizes()
+                self._record_sizes()
                 if kind == "truncate":
                     self._journal.record_truncation(path, size, descriptors)
                 else:
@@ -218,13 +218,13 @@ class SyncTracker:
     def _untracked_paths(self, root: Path) -> Iterator[Path]:
         return (path for path, info in walk(root).items() if inode_of(info) not in self._files)
 
-    def _note_sizes(self) -> None:
+    def _record_sizes(self) -> None:
         if not self._journal.changes:
             self._sizes = {file: os.fstat(file.descriptor).st_size for file in self._files.values()}
 
     def record_unknown_sync(self, why: str) -> None:
         """Record a sync that the error `why` has hidden from the tracker. The next power loss then loses nothing."""
-        self._why_blind = self._why_blind or why
+        self._tracking_error = self._tracking_error or why
         self.not_followed["a call that the bench cannot follow"] = f"the next power loss loses nothing ({why})"
 
     # Copies
@@ -238,10 +238,10 @@ class SyncTracker:
         """Save the synced content of idle files that the CPU budget had postponed. Return whether none is left."""
         with self._lock:
             self._journal.run_timer()
-            for file in list(self._behind):
+            for file in list(self._stale_files):
                 if not file.has_changed():
                     self._copy_within_budget(file)
-            return not self._behind
+            return not self._stale_files
 
     def expect_power_loss(self) -> None:
         """Lift the CPU budget for saving synced content, and wait up to `CATCH_UP_S` until all of it is saved."""
@@ -253,12 +253,12 @@ class SyncTracker:
 
     def _write_back(self, file: TrackedFile, span: range = WHOLE_FILE, *, is_budgeted: bool = False) -> None:
         """Save the bytes `span` as durable. With `is_budgeted`, a large copy is postponed if CPU time is used up."""
-        if file.is_behind and span is not WHOLE_FILE:
+        if file.copy_is_stale and span is not WHOLE_FILE:
             self.not_followed["msync at a high rate"] = "some calls count as a sync of the whole file"
-        if file.is_behind or file.is_too_large:
+        if file.copy_is_stale or file.is_too_large:
             span = WHOLE_FILE
         file.record_sync(os.fstat(file.descriptor), span)
-        self._behind.add(file)
+        self._stale_files.add(file)
         self._has_synced |= is_budgeted
         is_large = min(file.size, len(span)) > SMALL_BYTES
         if is_budgeted and is_large:
@@ -284,7 +284,7 @@ class SyncTracker:
             excess = f"more than {self._max_bytes >> 20} MB of files"
             self.not_followed[excess] = "the largest files lose nothing in a power loss"
         self._memory_bytes = others_bytes + file.memory_bytes
-        self._behind.discard(file)
+        self._stale_files.discard(file)
 
     def _sync_each(self, paths: Iterable[Path], *, is_budgeted: bool = False) -> None:
         self._journal.commit()
@@ -342,7 +342,7 @@ class SyncTracker:
     def _drop(self, inode: Inode) -> None:
         file = self._files.pop(inode)
         self._memory_bytes -= file.memory_bytes
-        self._behind.discard(file)
+        self._stale_files.discard(file)
         self._listings.pop(inode, None)
         os.close(file.descriptor)
 
@@ -361,39 +361,39 @@ class SyncTracker:
             rng = None
         with self._lock:
             self.record_start()
-            present = self._read_tree()
-            loss = DataLoss(files=sum(path.is_file() for path in present))
-            loss.skipped = {self._name(link): LINK_LEADS_OUTSIDE for link in self._links_to_new_data()}
+            current = self._read_tree()
+            loss = DataLoss(files=sum(path.is_file() for path in current))
+            loss.skipped = {self._relative_name(link): LINK_LEADS_OUTSIDE for link in self._links_to_new_data()}
             if self.model == "ext4":
-                left = self._lose_on_ext4(present, rng, loss)
+                left = self._lose_on_ext4(current, rng, loss)
             else:
-                left = self._lose_on_posix(present, rng, loss)
-            loss.undone = [self._name(path) for path in differences(present, left)]
+                left = self._lose_on_posix(current, rng, loss)
+            loss.undone = [self._relative_name(path) for path in differences(current, left)]
             self._was_written |= bool(loss.lost_bytes)
             self.close()
             return loss
 
-    def _lose_on_posix(self, present: Tree, rng: random.Random | None, loss: DataLoss) -> Tree:
+    def _lose_on_posix(self, current: Tree, rng: random.Random | None, loss: DataLoss) -> Tree:
         """Discard unsynced data and names, add them to `loss`, and return the tree that is left."""
-        wanted = present if self._why_blind else synced_tree(present, self._listings)
-        tear = partial(any_blocks, rng) if rng else None
+        wanted = current if self._tracking_error else synced_tree(current, self._listings)
+        tear = partial(surviving_blocks, rng) if rng else None
         for path, inode in wanted.items():
             source = self._files[inode].path if inode in self._files else path
             if source.is_file():
-                self._discard_unsynced(source, self._name(path), tear, loss)
-        rebuild(present, wanted, self._files)
+                self._discard_unsynced(source, self._relative_name(path), tear, loss)
+        rebuild(current, wanted, self._files)
         return wanted
 
-    def _lose_on_ext4(self, present: Tree, rng: random.Random | None, loss: DataLoss) -> Tree:
+    def _lose_on_ext4(self, current: Tree, rng: random.Random | None, loss: DataLoss) -> Tree:
         """Discard unsynced data and uncommitted changes, add them to `loss`, and return the tree that is left."""
         lost = self._journal.lose_power(rng, self._assumed_commit_ns())
         for file in self._files.values():
             size = self._sizes.get(file, 0) if lost else file.path.stat().st_size
-            has_unsynced_append = not file.is_behind and size > file.size
+            has_unsynced_append = not file.copy_is_stale and size > file.size
             if rng and has_unsynced_append and rng.random() < ZEROS_CHANCE:
                 file.extend_without_data(size_without_data(rng, file.size, size))
-        tear = partial(prefix, rng) if rng and not lost else None  # A torn append needs a commit too.
-        sources = [(self._name(path), path) for path in present]
+        tear = partial(surviving_prefix, rng) if rng and not lost else None  # A torn append needs a commit too.
+        sources = [(self._relative_name(path), path) for path in current]
         root = self.folder.resolve()
         for change in lost:
             sources += [(str(path.relative_to(root)), file.path) for path, file in change.removed.items()]
@@ -412,7 +412,7 @@ class SyncTracker:
         for change in self._journal.changes:
             if change.resized and self._why_unknown(change.resized):
                 times_ns.append(change.at_ns)
-        return file_clock_ns() if self._why_blind else max(times_ns, default=0)
+        return file_clock_ns() if self._tracking_error else max(times_ns, default=0)
 
     def _links_to_new_data(self) -> Iterator[Path]:
         """Yield the symbolic links that lead out of the folder, to a regular file that has changed during the run."""
@@ -432,7 +432,7 @@ class SyncTracker:
         except OSError as error:
             loss.skipped[name] = f"the bench cannot open it ({error.strerror or error})"
             return
-        if file.is_behind and file.has_grown():
+        if file.copy_is_stale and file.has_grown():
             self._copy(file)
         if file.is_too_large:
             loss.too_large.append(name)
@@ -448,21 +448,21 @@ class SyncTracker:
 
     def _why_unknown(self, file: TrackedFile) -> str:
         """Return why the file's durable content is unknown, or "" if it is known."""
-        if self._why_blind:
-            return f"the bench could not follow a sync ({self._why_blind})"
+        if self._tracking_error:
+            return f"the bench could not follow a sync ({self._tracking_error})"
         if file.bypass:
             return f"the bench cannot follow {file.bypass}; use plain writes and fsync, or --faults -power_loss"
         if file.is_too_large:
             return f"it is too large to track; configure files of less than {self._max_bytes >> 20} MB in all"
-        if file.is_behind:
+        if file.copy_is_stale:
             return "it was synced too often to copy; configure smaller files, or write less"
         return ""
 
-    def _name(self, path: Path) -> str:
+    def _relative_name(self, path: Path) -> str:
         return str(path.relative_to(self.folder))
 
 
-def prefix(rng: random.Random, sectors: Sequence[int]) -> Sequence[int]:
+def surviving_prefix(rng: random.Random, sectors: Sequence[int]) -> Sequence[int]:
     """Return the offsets of the unsynced `sectors` that survive a power loss: a random prefix of at most half.
 
     Keeping more could let a node that never syncs pass.
@@ -475,18 +475,18 @@ def prefix(rng: random.Random, sectors: Sequence[int]) -> Sequence[int]:
     return ()
 
 
-def size_without_data(rng: random.Random, synced: int, present: int) -> int:
-    """Choose a file size between the sizes `synced` and `present`, for an append whose data was lost.
+def size_without_data(rng: random.Random, synced: int, current: int) -> int:
+    """Choose a file size between the sizes `synced` and `current`, for an append whose data was lost.
 
     The size stays within the last synced block, where ext4 commits it without waiting for the data.
     """
-    end = min(present, round_up(synced, BLOCK_BYTES))
+    end = min(current, round_up(synced, BLOCK_BYTES))
     sectors = rng.randint(1, BLOCK_BYTES // SECTOR_BYTES - 1)
     earlier = min(end, synced + SECTOR_BYTES * sectors)
     return rng.choice((end, earlier))
 
 
-def any_blocks(rng: random.Random, sectors: Sequence[int]) -> Sequence[int]:
+def surviving_blocks(rng: random.Random, sectors: Sequence[int]) -> Sequence[int]:
     """Return the offsets of the unsynced `sectors` that survive a power loss: random whole blocks, but never all."""
     blocks = [list(block) for _, block in itertools.groupby(sectors, lambda offset: offset // BLOCK_BYTES)]
     count = rng.randrange(len(blocks) or 1)

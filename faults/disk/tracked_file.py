@@ -43,7 +43,7 @@ class TrackedFile:
         self.descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
         with contextlib.suppress(OSError):  # Readahead would turn preallocated space into data for SEEK_DATA.
             os.posix_fadvise(self.descriptor, 0, 0, os.POSIX_FADV_RANDOM)
-        self.is_behind = False
+        self.copy_is_stale = False
         """Whether the file was synced after the last copy."""
         self.is_too_large = False
         self.is_synchronous = False
@@ -78,7 +78,7 @@ class TrackedFile:
         """Record a sync of the bytes `span`, given the file's stat result. Call `copy` to save the content."""
         self.size = min(info.st_size, max(self.size, span.stop))
         self._modified_ns = info.st_mtime_ns
-        self.is_behind = True
+        self.copy_is_stale = True
         self.sync_failed = False
         if span is WHOLE_FILE:
             self.allocated_bytes = STAT_BLOCK_BYTES * info.st_blocks
@@ -96,26 +96,26 @@ class TrackedFile:
                 start = max(0, span.start - base)
                 stop = min(length, span.stop - base)
                 if start < stop:
-                    content = self._updated(chunks.pop(base, b""), base, start, stop)
+                    content = self._reread_chunk(chunks.pop(base, b""), base, start, stop)
                     if not ZEROS.startswith(content):
-                        chunks[base] = self._stored(content, base, into) if into else content
+                        chunks[base] = self._store_chunk(content, base, into) if into else content
         self._chunks = chunks
-        self.is_behind = False  # Only now, because a full disk can fail the copy.
+        self.copy_is_stale = False  # Only now, because a full disk can fail the copy.
         self.memory_bytes = sum(map(len, chunks.values()))
 
-    def _updated(self, old: Chunk, base: int, start: int, stop: int) -> bytes:
+    def _reread_chunk(self, old: Chunk, base: int, start: int, stop: int) -> bytes:
         """Return `old`, the saved chunk at file offset `base`, with its slice ``[start:stop]`` reread from the file."""
         new = os.pread(self.descriptor, stop - start, base + start)
         return old[:start].ljust(start, b"\0") + new + old[stop:]
 
-    def _stored(self, content: bytes, base: int, file: ChunkFile) -> StoredChunk:
+    def _store_chunk(self, content: bytes, base: int, file: ChunkFile) -> StoredChunk:
         """Store `content` in `file` and return its chunk. Reuse the chunk saved for offset `base` if it is equal."""
         old = self._chunks.get(base)
         if isinstance(old, StoredChunk) and len(old) == len(content) and old[:] == content:
             return old
         return file.store(content)
 
-    def take_copy_of(self, other: TrackedFile) -> None:
+    def adopt_synced_content(self, other: TrackedFile) -> None:
         """Replace this file's saved synced content with the content saved in `other`."""
         self.size = other.size
         self._modified_ns = other._modified_ns
@@ -135,7 +135,7 @@ class TrackedFile:
         self._zeros_from = self.size
         self.resize_copy(size)
 
-    def awaits_blocks(self) -> bool:
+    def has_delayed_allocation(self) -> bool:
         """Return whether the file has data for which ext4 has delayed the allocation."""
         needed_bytes = STAT_BLOCK_BYTES * os.fstat(self.descriptor).st_blocks
         return needed_bytes > self.allocated_bytes or (not self.size and self.has_grown())
@@ -145,12 +145,12 @@ class TrackedFile:
         has_new_size = os.fstat(self.descriptor).st_size != self.size
         if has_new_size and (span.stop > self.size or self.size % BLOCK_BYTES):
             return True
-        if not (self.may_be_preallocated or self.awaits_blocks()):
+        if not (self.may_be_preallocated or self.has_delayed_allocation()):
             return False
-        if self.is_behind or self.is_too_large:
+        if self.copy_is_stale or self.is_too_large:
             return True
         blocks = {offset - offset % BLOCK_BYTES for offset in self._changed_sectors() if offset in span}
-        return any(ZEROS.startswith(self._synced(block, BLOCK_BYTES)) for block in blocks)
+        return any(ZEROS.startswith(self._read_synced(block, BLOCK_BYTES)) for block in blocks)
 
     def is_opened_by(self, descriptor: Path) -> bool:
         """Return whether `descriptor`, an entry of /proc/PID/fd, has this file open for writing."""
@@ -202,7 +202,7 @@ class TrackedFile:
         if lost or new_size != size:
             with writable(self.path), self.path.open("r+b", buffering=0) as file:
                 for offset in lost:
-                    old = self._synced(offset, min(SECTOR_BYTES, new_size - offset))
+                    old = self._read_synced(offset, min(SECTOR_BYTES, new_size - offset))
                     new = os.pread(self.descriptor, max(0, min(len(old), size - offset)), offset)
                     overwritten += _count_differences(new, old[: len(new)])
                     os.pwrite(file.fileno(), old, offset)
@@ -224,7 +224,7 @@ class TrackedFile:
 
         return TornWrite(start, new_bytes(changed), new_bytes(kept), new_size)
 
-    def _synced(self, offset: int, length: int) -> bytes:
+    def _read_synced(self, offset: int, length: int) -> bytes:
         start = offset % CHUNK_BYTES
         return self._chunks.get(offset - start, b"")[start : start + length].ljust(length, b"\0")
 
@@ -235,7 +235,7 @@ class TrackedFile:
         for base in sorted(self._chunks.keys() | data_spans(self.descriptor, size).keys()):
             length = min(CHUNK_BYTES, round_up(max(size - base, len(self._chunks.get(base, b""))), SECTOR_BYTES))
             new = os.pread(self.descriptor, length, base).ljust(length, b"\0")
-            old = self._synced(base, length)
+            old = self._read_synced(base, length)
             if new == old:
                 continue
             for start in range(0, length, SECTOR_BYTES):
