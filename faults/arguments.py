@@ -72,23 +72,23 @@ def converts_arguments(function: Callable[P, T]) -> Callable[P, T]:
     return call
 
 
-def converts_method_arguments(kind: type[T]) -> type[T]:
+def converts_method_arguments(cls: type[T]) -> type[T]:
     """Apply `converts_arguments` to each public method that a class defines."""
-    for name, member in list(vars(kind).items()):
+    for name, member in list(vars(cls).items()):
         if inspect.isfunction(member) and not name.startswith("_"):
-            setattr(kind, name, converts_arguments(member))
-    return kind
+            setattr(cls, name, converts_arguments(member))
+    return cls
 
 
 def convert_fields(instance: Any) -> None:
     """Convert a struct's or dataclass's fields to their annotated types in place, or raise UserError for a mismatch."""
-    kind: type = type(instance)
-    defaults = _field_defaults(kind)
-    for name, converter in _field_converters(kind).items():
+    cls: type = type(instance)
+    defaults = _field_defaults(cls)
+    for name, converter in _field_converters(cls).items():
         value = getattr(instance, name)
         if value is defaults[name]:  # Most fields of most requests and results.
             continue
-        converted = _apply(converter, value, name, kind.__name__)
+        converted = _apply(converter, value, name, cls.__name__)
         if converted is value:
             continue
         if isinstance(instance, msgspec.Struct):
@@ -122,46 +122,46 @@ def _parameter_converters(function: Callable[..., object]) -> dict[str, Converte
 
 
 @cache
-def _field_converters(kind: Any) -> dict[str, Converter]:
-    annotations = typing.get_type_hints(kind, include_extras=True)
-    names = kind._fields if issubclass(kind, tuple) else _field_defaults(kind)
+def _field_converters(cls: Any) -> dict[str, Converter]:
+    annotations = typing.get_type_hints(cls, include_extras=True)
+    names = cls._fields if issubclass(cls, tuple) else _field_defaults(cls)
     return {name: _converter(annotations[name]) for name in names}
 
 
 @cache
-def _field_defaults(kind: Any) -> dict[str, object]:
-    fields = msgspec.structs.fields(kind) if issubclass(kind, msgspec.Struct) else dataclasses.fields(kind)
+def _field_defaults(cls: Any) -> dict[str, object]:
+    fields = msgspec.structs.fields(cls) if issubclass(cls, msgspec.Struct) else dataclasses.fields(cls)
     return {field.name: field.default for field in fields}
 
 
 def _converter(annotation: Any) -> Converter:
-    kind = typing.get_origin(annotation) or annotation
+    cls = typing.get_origin(annotation) or annotation
     parts = typing.get_args(annotation)
-    if isinstance(kind, TypeVar) and kind.__constraints__:
-        return partial(_to_first_match, [_converter(part) for part in kind.__constraints__], False)
-    if kind in (Any, object) or isinstance(kind, TypeVar):
+    if isinstance(cls, TypeVar) and cls.__constraints__:
+        return partial(_to_first_match, [_converter(part) for part in cls.__constraints__], False)
+    if cls in (Any, object) or isinstance(cls, TypeVar):
         return _unchanged
-    if kind is Annotated:
+    if cls is Annotated:
         return partial(_within_limits, _converter(parts[0]), annotation)
-    if kind in (UnionType, typing.Union):
+    if cls in (UnionType, typing.Union):
         return partial(_to_first_match, [_converter(part) for part in parts], NoneType in parts)
-    if kind is Literal:
+    if cls is Literal:
         return partial(_to_choice, {word: word for word in parts})
-    if kind is type:
+    if cls is type:
         return partial(_require_subclass, parts[0] if parts else object)
-    if kind is Mapping:
+    if cls is Mapping:
         return partial(_to_dict, *map(_converter, parts))
-    if kind in COLLECTIONS:
+    if cls in COLLECTIONS:
         return partial(_to_tuple, _converter(parts[0]))
-    if kind is str:
+    if cls is str:
         return _to_string
-    if kind in (int, float):
-        return partial(_to_number, kind)
-    if issubclass(kind, Enum):
-        return partial(_to_choice, {member.value: member for member in kind})
-    if issubclass(kind, tuple):
-        return partial(_to_named_tuple, kind)
-    return partial(_require_instance, kind)
+    if cls in (int, float):
+        return partial(_to_number, cls)
+    if issubclass(cls, Enum):
+        return partial(_to_choice, {member.value: member for member in cls})
+    if issubclass(cls, tuple):
+        return partial(_to_named_tuple, cls)
+    return partial(_require_instance, cls)
 
 
 # Converters. Each takes the value last.
@@ -171,9 +171,9 @@ def _unchanged(value: T) -> T:
     return value
 
 
-def _require_instance(kind: type, value: T) -> T:
-    if not isinstance(value, kind):
-        raise _MismatchError(TYPE_PHRASES.get(kind, f"{kind.__name__}(...)"))
+def _require_instance(cls: type, value: T) -> T:
+    if not isinstance(value, cls):
+        raise _MismatchError(TYPE_PHRASES.get(cls, f"{cls.__name__}(...)"))
     return value
 
 
@@ -190,12 +190,12 @@ def _require_subclass(base: type, value: object) -> type:
     return value
 
 
-def _to_number(kind: type, value: object) -> object:
-    if type(value) is int or (kind is float and isinstance(value, float)):
+def _to_number(cls: type, value: object) -> object:
+    if type(value) is int or (cls is float and isinstance(value, float)):
         return value
     if isinstance(value, float) and value.is_integer():
         return int(value)
-    raise _MismatchError(TYPE_PHRASES[kind])
+    raise _MismatchError(TYPE_PHRASES[cls])
 
 
 def _to_choice(choices: Mapping[str, T], value: object) -> T:
@@ -253,12 +253,12 @@ def _to_tuple(convert_item: Converter, value: Any) -> tuple[object, ...]:
         raise _MismatchError(f"each item to be {error}") from None
 
 
-def _to_named_tuple(kind: Any, value: object) -> object:
-    converters = _field_converters(kind)
+def _to_named_tuple(cls: Any, value: object) -> object:
+    converters = _field_converters(cls)
     if not isinstance(value, tuple | list) or len(value) != len(converters):
-        raise _MismatchError(f"{kind.__name__}({', '.join(converters)})")
+        raise _MismatchError(f"{cls.__name__}({', '.join(converters)})")
     fields = [converter(field) for converter, field in zip(converters.values(), value, strict=True)]
-    return kind(*fields)
+    return cls(*fields)
 
 
 def _to_dict(convert_key: Converter, convert_value: Converter, value: Any) -> dict[object, object]:

@@ -171,9 +171,9 @@ class LinkState:
             latency_ms=self.latency_ms + other.latency_ms,
             jitter_ms=self.jitter_ms + other.jitter_ms,
             rate_kib_s=min(rates, default=None),
-            loss=_either(self.loss, other.loss),
-            duplication=_either(self.duplication, other.duplication),
-            reordering=_either(self.reordering, other.reordering),
+            loss=_probability_of_either(self.loss, other.loss),
+            duplication=_probability_of_either(self.duplication, other.duplication),
+            reordering=_probability_of_either(self.reordering, other.reordering),
             port_cuts=self.port_cuts + other.port_cuts,
             stranded=self.stranded or other.stranded,
             toxics=self.toxics + other.toxics,
@@ -209,7 +209,7 @@ class LinkState:
         return ", ".join(parts) or "up"
 
 
-def _either(p: float, q: float) -> float:
+def _probability_of_either(p: float, q: float) -> float:
     """Return the probability that at least one of two independent events occurs."""
     return p + q - p * q
 

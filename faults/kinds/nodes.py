@@ -15,7 +15,7 @@ from faults.nodes import DOWN, Damage, NodeState
 CountHits = Callable[[], Hits]
 
 
-def _on_node(missed: str = "") -> Hits:
+def _node_hits(missed: str = "") -> Hits:
     """Return the `Hits` for a fault on one node. `missed` says why the fault had no effect, or is empty."""
     return Hits(1, NODE, missed, by_chance=True)
 
@@ -43,7 +43,7 @@ class NodeFault(Fault, frozen=True):
 
         def count_hits() -> Hits:
             has_started = starts[node] > starts_before
-            return _on_node("" if is_hit or has_started else missed)
+            return _node_hits("" if is_hit or has_started else missed)
 
         with cluster.processes.faults.applied([node], self.effect):
             yield count_hits
@@ -110,7 +110,7 @@ class Kill(Stop, frozen=True):
         missed = f"{node} was not killed: it made no fsync in {{data}} meanwhile; check that its files are there"
         if self.during_fsync:
             with cluster.processes.killed_during_fsync(node) as was_killed:
-                yield lambda: _on_node("" if was_killed() else missed)
+                yield lambda: _node_hits("" if was_killed() else missed)
         else:
             with super().inject(cluster, node) as count_hits:
                 yield count_hits
@@ -152,7 +152,7 @@ class Shutdown(Stop, frozen=True):
 
         def hits_on(node: str) -> Hits:
             missed = f"{node} was down or paused when it was to be shut down; start or resume it before this fault"
-            return _on_node("" if node in running else missed)
+            return _node_hits("" if node in running else missed)
 
         return Handle(super().begin(cluster, targets).end, lambda nodes: combined_hits(map(hits_on, nodes)))
 
@@ -236,7 +236,7 @@ class DiskLoss(Stop, frozen=True):
             before = cluster.disks.state(node)
             lose_data()
             is_unchanged = before is not None and before == cluster.disks.state(node)
-            hits = _on_node(missed if is_unchanged else "")
+            hits = _node_hits(missed if is_unchanged else "")
             yield lambda: hits
 
     def _prepare(self, cluster: Mechanisms, node: str) -> Callable[[], None]:
@@ -471,7 +471,7 @@ class Move(NodeFault, frozen=True):
     @contextmanager
     def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits]:
         with cluster.processes.moved(node, self.for_s):
-            yield _on_node
+            yield _node_hits
 
 
 class JoinAtWrongAddress(NodeFault, frozen=True):
@@ -490,4 +490,4 @@ class JoinAtWrongAddress(NodeFault, frozen=True):
     def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits]:
         missed = f"no leader accepted the join of {node}; let the fault last longer"
         with cluster.processes.joined_at_wrong_address(node, self.for_s) as has_arrived:
-            yield lambda: _on_node("" if has_arrived() else missed)
+            yield lambda: _node_hits("" if has_arrived() else missed)

@@ -163,8 +163,8 @@ class ManagedProcess:
         self._is_paused_by_user = False
         self.is_halted = False
         """Whether the bench has sent SIGSTOP, and has not resumed the program since."""
-        self._senders = SignalMonitor()
-        self._lost_s: dict[int, float] = {}
+        self._signal_monitor = SignalMonitor()
+        self._died_s: dict[int, float] = {}
         """The time at which each descendant was first seen dead after a signal from this process."""
         self._tree: list[int] = []
         self._tree_due_s = 0.0
@@ -173,7 +173,7 @@ class ManagedProcess:
         """Ready once the supervisor has exited. Asking `multiprocessing` each time costs ten times as much."""
         self._exit.register(process.sentinel, select.POLLIN)
         # At exit, multiprocessing waits for the supervisor, which waits for EOF.
-        self._close_control = Finalize(None, _hang_up, (control,), exitpriority=0)
+        self._close_control = Finalize(None, _close_for_all_forks, (control,), exitpriority=0)
 
     @property
     def pid(self) -> int:
@@ -204,13 +204,13 @@ class ManagedProcess:
             return self.alive and self._has_stopped_process()
         state = host.state(self.pid) if self.alive else None
         # A program that was paused during an fsync first finishes that call, and runs in the kernel to do so.
-        on_its_way = (proc.DISK_SLEEP, proc.RUNNABLE, proc.STOPPED_BY_TRACER)
-        return state == proc.STOPPED or (self._is_paused and state in on_its_way)
+        stopping = (proc.DISK_SLEEP, proc.RUNNABLE, proc.STOPPED_BY_TRACER)
+        return state == proc.STOPPED or (self._is_paused and state in stopping)
 
     @property
     def is_exiting(self) -> bool:
         """Whether the program has begun to exit, or this process has sent it a terminating signal."""
-        return host.is_exiting(self.pid) or self._senders.sent_from_here(self._supervisor.pid) is not None
+        return host.is_exiting(self.pid) or self._signal_monitor.sent_by_this_process(self._supervisor.pid) is not None
 
     def wait_while_exiting(self) -> None:
         """Wait until the program has exited or has survived its signal, for at most `STOP_DEADLINE_S`."""
@@ -224,29 +224,29 @@ class ManagedProcess:
 
         After ``a & b & wait``, nothing would start that child again. Any other parent handles the loss by itself.
         """
-        sent = self._senders.sent_from_here(self._supervisor.pid)
+        sent = self._signal_monitor.sent_by_this_process(self._supervisor.pid)
         if sent is None or is_alive(sent.pid) or not self.alive or not is_alive(self.pid):
             return
-        lost_s = self._lost_s.setdefault(sent.pid, stalls.awake_s())
-        if stalls.awake_s() < lost_s + WRAPPER_EXIT_S:
+        died_s = self._died_s.setdefault(sent.pid, stalls.awake_s())
+        if stalls.awake_s() < died_s + WRAPPER_EXIT_S:
             return
         if sent.is_under_shell:
             supervisor.send_signal([self.pid], signal.SIGKILL)
         else:
-            self._senders.disregard(sent)
+            self._signal_monitor.ignore_up_to(sent)
 
     def ending_signal(self, output: str) -> signal.Signals | None:
         """Return the external signal that ended the program, judging by its exit status and its `output`, or None."""
         code = self.exit_code
         assert code is not None
-        if sent := self._senders.sent_from_here(self._supervisor.pid):
+        if sent := self._signal_monitor.sent_by_this_process(self._supervisor.pid):
             has_died_of_it = code in (-sent.number, SIGNAL_EXIT_BASE + sent.number)
             has_handled_it = code >= 0 and sent.number is not signal.SIGKILL
             is_normal_exit = code >= 0 and code - SIGNAL_EXIT_BASE not in set(signal.Signals)
             has_followed_child = sent.pid != self.pid and is_normal_exit
             if has_died_of_it or has_handled_it or has_followed_child:
                 return sent.number
-        return self._senders.infer(code, output, self._own_signals(), self._signals_to_descendants())
+        return self._signal_monitor.infer(code, output, self._own_signals(), self._signals_to_descendants())
 
     def _signals_to_descendants(self) -> Collection[int]:
         return self.interceptor.signals_to_descendants if self.interceptor else ()
@@ -400,7 +400,7 @@ def pause_all_but_helpers(programs: Sequence[ManagedProcess]) -> None:
     supervisor.send_signal(pids, signal.SIGSTOP)
 
 
-def _hang_up(control: socket.socket) -> None:
+def _close_for_all_forks(control: socket.socket) -> None:
     """Close the socket, also for any copy that a fork of this process holds."""
     with control, contextlib.suppress(OSError):
         control.shutdown(socket.SHUT_RDWR)

@@ -51,12 +51,12 @@ class SignalMonitor:
         self._since_s = time.monotonic()
         self._oom_kills = proc.oom_kills()
 
-    def sent_from_here(self, root: int) -> SentSignal | None:
+    def sent_by_this_process(self, root: int) -> SentSignal | None:
         """Return the last terminating signal that this process has sent to the pid `root` or a descendant, if any."""
         sent = _sent.get(root)
         return sent if sent and sent.at_s > self._since_s else None
 
-    def disregard(self, sent: SentSignal) -> None:
+    def ignore_up_to(self, sent: SentSignal) -> None:
         """Ignore `sent`, which the program has survived, and all earlier signals, so that no exit is blamed on them."""
         self._since_s = sent.at_s
 

@@ -21,7 +21,7 @@ from pathlib import Path
 from faults.disk.tracked_file import BLOCK_BYTES, STAT_BLOCK_BYTES, round_up
 from faults.syscalls.pidfd import pidfd_getfd, pidfd_open
 from faults.syscalls.seccomp import UNREADABLE, WRITE_CALLS, Syscall
-from faults.syscalls.syscall_files import BY_NAME, position_and_flags
+from faults.syscalls.syscall_files import PATH_CALL_KINDS, position_and_flags
 
 WRITING: Mapping[str, int] = {
     **dict.fromkeys((*WRITE_CALLS, "sendfile", "fallocate"), 0),
@@ -49,14 +49,14 @@ class DiskSpace:
         self._logs = [str(pattern.resolve()) for pattern in logs]
         self._has_refused = False
         """Whether a call has failed since the disk became full."""
-        self._has_cut = False
+        self._has_short_write = False
         """Whether a write has been cut short since the disk became full."""
 
     def refuses(self, call: Syscall) -> bool:
         """Return whether the disk `is_full` and the call needs more space on it, so that it must fail or write less."""
         if not self.is_full:
             self._has_refused = False
-            self._has_cut = False
+            self._has_short_write = False
             return False
         try:
             refuses = self._needs_space(call)
@@ -73,7 +73,7 @@ class DiskSpace:
             fitting = self._fitting_bytes(call)
             if fitting <= 0:
                 return 0
-            self._has_cut = True
+            self._has_short_write = True
             return _write_part(call, fitting)
         except (OSError, OverflowError):  # Some containers forbid pidfd_getfd. A write may also fail as a whole.
             return 0
@@ -81,7 +81,7 @@ class DiskSpace:
     def _fitting_bytes(self, call: Syscall) -> int:
         """Return how many bytes of a write still succeed on the full disk, as a short write."""
         file = call.descriptor_path(call.arguments[0])
-        offset, length = _place(call, file)
+        offset, length = _write_position(call, file)
         size = file.stat().st_size
         end = offset
         while end < offset + length:
@@ -90,7 +90,7 @@ class DiskSpace:
                 break
             end += rest_of_block
         is_in_last_block = size - size % BLOCK_BYTES <= end <= size
-        if is_in_last_block and not self._has_cut:
+        if is_in_last_block and not self._has_short_write:
             end = round_up(size, BLOCK_BYTES)
         if end < offset + length:
             return end - offset
@@ -101,17 +101,21 @@ class DiskSpace:
     def _needs_space(self, call: Syscall) -> bool:
         if call.name in WRITING:
             file = call.descriptor_path(call.arguments[WRITING[call.name]])
-            return self._holds(file.readlink()) and stat.S_ISREG(file.stat().st_mode) and _allocates(call, file)
-        if BY_NAME.get(call.name) not in ("create", "link", "mkdir"):
+            return (
+                self._is_on_disk(file.readlink())
+                and stat.S_ISREG(file.stat().st_mode)
+                and _needs_new_blocks(call, file)
+            )
+        if PATH_CALL_KINDS.get(call.name) not in ("create", "link", "mkdir"):
             return False
         path = Path(os.path.realpath(call.named_paths()[-1]))
-        if not self._holds(path):
+        if not self._is_on_disk(path):
             return False
         if call.name.startswith(("open", "creat")):
             return _creates_file(call, path) and self._has_refused
         return not path.exists() and path.parent.exists()
 
-    def _holds(self, path: Path) -> bool:
+    def _is_on_disk(self, path: Path) -> bool:
         """Return whether the path is in the data folder, and is not one of the exempt logs."""
         return path.is_relative_to(self._data) and not any(fnmatchcase(str(path), log) for log in self._logs)
 
@@ -123,15 +127,15 @@ def _creates_file(call: Syscall, path: Path) -> bool:
     return bool(flags & os.O_CREAT) and not path.exists()
 
 
-def _allocates(call: Syscall, file: Path) -> bool:
+def _needs_new_blocks(call: Syscall, file: Path) -> bool:
     """Return whether a call of `WRITING` needs space that the file does not have."""
     if call.name == "fallocate":
         _, mode, offset, length, *_ = call.arguments
         return not mode & FREEING_MODES and not _is_allocated(file, offset, length)
-    return not _is_allocated(file, *_place(call, file))
+    return not _is_allocated(file, *_write_position(call, file))
 
 
-def _place(call: Syscall, file: Path) -> tuple[int, int]:
+def _write_position(call: Syscall, file: Path) -> tuple[int, int]:
     """Return the actual offset at which the call writes to `file`, also for an append, and the number of bytes."""
     offset, length = _written_range(call)
     position, flags = position_and_flags(file)

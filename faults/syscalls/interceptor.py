@@ -141,7 +141,7 @@ class SyscallInterceptor:
         self._dial = dict(dial)
         relays = {dial[address] for address in self._datagram_filters if address in dial}
         self._datagram_dial = {address: link for address, link in dial.items() if link in relays}
-        self._synced = synced
+        self._sync_tracker = synced
         self._data = synced.folder.resolve() if synced else None
         self._aio_errors = AioErrors()
         self._recorder: SyncRecorder | None = None
@@ -150,13 +150,13 @@ class SyscallInterceptor:
         self._delayed: dict[int, tuple[float, Syscall]] = {}
         """The deadline and call of each thread's delayed disk access."""
         self._watcher = watcher
-        self._held: dict[int, tuple[Breakpoint, Syscall]] = {}
+        self._at_breakpoint: dict[int, tuple[Breakpoint, Syscall]] = {}
         """The breakpoint and the held call of each thread that is about to stop."""
 
     @contextlib.contextmanager
     def installer(self) -> Iterator[Callable[[], None]]:
         """Start serving and yield the function that the child must call. Start the child inside the block."""
-        self._recorder = SyncRecorder(self._synced) if self._synced else None
+        self._recorder = SyncRecorder(self._sync_tracker) if self._sync_tracker else None
         self._thread.start()
         try:
             code = seccomp.build_filter(allocations=self.space is not None, datagrams=bool(self._datagram_filters))
@@ -217,7 +217,7 @@ class SyscallInterceptor:
             self._note_signal(call)
             call.respond()
         elif point := self._breakpoint_of(call):
-            self._held[call.thread] = (point, call)
+            self._at_breakpoint[call.thread] = (point, call)
         else:
             self._handle(call)
 
@@ -232,16 +232,16 @@ class SyscallInterceptor:
 
     def _next_release_ms(self) -> float | None:
         """Return the milliseconds until the next held or delayed call is due, or None if there is none."""
-        if not self._held and not self._delayed:
+        if not self._at_breakpoint and not self._delayed:
             return None
-        deadlines_s = [point.due_s for point, _ in self._held.values()]
+        deadlines_s = [point.due_s for point, _ in self._at_breakpoint.values()]
         deadlines_s += [due_s for due_s, _ in self._delayed.values()]
         return max(0.0, min(deadlines_s) - time.monotonic()) * 1000
 
     def _breakpoint_of(self, call: Syscall) -> Breakpoint | None:
         """Return the breakpoint at which the call must stop, or None. A call that a signal restarts keeps its own."""
-        if call.thread in self._held:
-            point, _ = self._held[call.thread]
+        if call.thread in self._at_breakpoint:
+            point, _ = self._at_breakpoint[call.thread]
             return point
         return self._watcher.breakpoint_at(call) if self._watcher else None
 
@@ -278,7 +278,7 @@ class SyscallInterceptor:
         if self._recorder and seccomp.is_always_intercepted(call):
             self._recorder.record(call)
         try:
-            result = self._follow_synchronous_files(call)
+            result = self._open_if_synchronous(call)
         except UNREADABLE:
             result = None
         if result is None:
@@ -286,17 +286,19 @@ class SyscallInterceptor:
         else:
             call.skip(result)
 
-    def _follow_synchronous_files(self, call: Syscall) -> int | None:
+    def _open_if_synchronous(self, call: Syscall) -> int | None:
         """If the call opens an O_SYNC or O_DSYNC data file, open it for the caller and return the result, else None."""
-        if not self._synced or not self._data:
+        if not self._sync_tracker or not self._data:
             return None
         if synchronous.is_synchronous_duplication(call, self._data):
-            self._synced.not_followed["a duplicated O_SYNC descriptor"] = "writes to it are not delayed or failed"
+            self._sync_tracker.not_followed["a duplicated O_SYNC descriptor"] = "writes to it are not delayed or failed"
         if not synchronous.is_synchronous_open(call, self._data):
             return None
         result = synchronous.open_for_caller(call)
         if result is None:
-            self._synced.not_followed["an O_SYNC file that the bench cannot open"] = "writes are not delayed or failed"
+            self._sync_tracker.not_followed["an O_SYNC file that the bench cannot open"] = (
+                "writes are not delayed or failed"
+            )
         return result
 
     def _filtered_datagram(self, call: Syscall) -> tuple[Callable[[], bool], int] | None:
@@ -436,9 +438,9 @@ class SyscallInterceptor:
 
     def _release_due(self) -> None:
         now_s = time.monotonic()
-        for thread, (point, call) in list(self._held.items()):
+        for thread, (point, call) in list(self._at_breakpoint.items()):
             if point.due_s <= now_s:
-                del self._held[thread]
+                del self._at_breakpoint[thread]
                 if not call.is_pending():
                     continue
                 self.own_signals.add(signal.SIGSTOP)

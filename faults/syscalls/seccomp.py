@@ -321,7 +321,7 @@ def build_filter(*, allocations: bool, datagrams: bool) -> bytes:
     architecture = _architecture()
     by_call = [(LOAD, 0, 0, NUMBER_OFFSET)]
     for number, name in architecture.names.items():
-        decision = _decision(name, allocations=allocations, datagrams=datagrams)
+        decision = _filter_for(name, allocations=allocations, datagrams=datagrams)
         if name in (*WRITE_CALLS, *DUP_CALLS, "fcntl"):
             decision = _notify_if_within(0, SYNCHRONOUS_DESCRIPTORS) + decision
         by_call += [(JUMP_IF_EQUAL, 0, len(decision), number), *decision]
@@ -330,7 +330,7 @@ def build_filter(*, allocations: bool, datagrams: bool) -> bytes:
     return b"".join(INSTRUCTION.pack(*instruction) for instruction in program)
 
 
-def _decision(name: str, *, allocations: bool, datagrams: bool) -> list[Instruction]:
+def _filter_for(name: str, *, allocations: bool, datagrams: bool) -> list[Instruction]:
     """Return the BPF code that intercepts or allows the syscall `name`, depending on its arguments."""
     if allocations and name in ALLOCATING_CALLS:
         return [RETURN_NOTIFY]

@@ -23,7 +23,7 @@ REFUSED = {"io_uring_setup": errno.EPERM, "ioctl": errno.EOPNOTSUPP}
 The only intercepted `ioctl` is a reflink, which `cp` tries first. ext4 has none, and returns the same error.
 """
 ALL_SYNC_FILE_RANGE_FLAGS = 7
-BY_NAME: Mapping[str, str] = {
+PATH_CALL_KINDS: Mapping[str, str] = {
     **dict.fromkeys(("open", "openat", "openat2", "creat", "symlink", "symlinkat"), "create"),
     **dict.fromkeys(("rename", "renameat", "renameat2"), "rename"),
     **dict.fromkeys(("link", "linkat"), "link"),
@@ -32,7 +32,7 @@ BY_NAME: Mapping[str, str] = {
     "truncate": "truncate",
 }
 """The kind of each system call that takes paths."""
-BY_DESCRIPTOR: Mapping[str, str] = {
+DESCRIPTOR_CALL_KINDS: Mapping[str, str] = {
     **dict.fromkeys(FSYNC_CALLS, "sync"),
     "ftruncate": "truncate",
     "fallocate": "allocate",
@@ -42,7 +42,7 @@ RENAME_EXCHANGE = 2
 """The flag by which `renameat2` swaps two names."""
 MAX_FILE_BYTES = 1 << 44
 """ext4's limit of 16 TiB."""
-PARTLY_FOLLOWED = {
+PARTLY_TRACKED = {
     "msync": ("mmap", "a full disk does not fail such writes, and they have no crash points"),
     "io_submit": ("asynchronous I/O", "a full disk does not fail such writes, and they have no crash points"),
     "io_uring_setup": ("io_uring", "the bench refuses it, so only the program's fallback runs"),
@@ -51,7 +51,7 @@ PARTLY_FOLLOWED = {
 """The calls that escape some disk faults, each with the interface and the consequence that reports show."""
 
 
-class _Opening(NamedTuple):
+class _PendingOpen(NamedTuple):
     """A file that is being opened with O_SYNC or O_DIRECT, and may not exist yet."""
 
     folder: int
@@ -64,7 +64,7 @@ class SyncRecorder:
 
     def __init__(self, tracker: SyncTracker) -> None:
         self._tracker = tracker
-        self._opening: dict[int, _Opening] = {}
+        self._opening: dict[int, _PendingOpen] = {}
         """Keyed by thread."""
         tracker.record_start()
 
@@ -79,10 +79,10 @@ class SyncRecorder:
     def record(self, call: Syscall) -> None:
         """Report to the tracker how a call that is about to run syncs or changes files."""
         self._resolve_opens()  # Before a rename, or this thread's next open.
-        if call.name in PARTLY_FOLLOWED:
-            interface, consequence = PARTLY_FOLLOWED[call.name]
+        if call.name in PARTLY_TRACKED:
+            interface, consequence = PARTLY_TRACKED[call.name]
             self._tracker.not_followed[interface] = consequence
-        with self._following():
+        with self._reporting_errors():
             if call.name in FSYNC_CALLS:
                 for path, span in synced_files(call):
                     self._sync(path, call, span)
@@ -101,7 +101,7 @@ class SyncRecorder:
     def record_failure(self, call: Syscall) -> bool:
         """Discard the data of a sync that is to fail. Return False if it must succeed, and the next fail instead."""
         self._resolve_opens()
-        with self._following():
+        with self._reporting_errors():
             can_fail = [self._tracker.record_failed_sync(path, span) for path, span in synced_files(call)]
             return all(can_fail)
         return True
@@ -142,7 +142,7 @@ class SyncRecorder:
             size = call.arguments[1]
         else:  # An open with O_TRUNC
             size = 0
-        if call.name in BY_DESCRIPTOR:
+        if call.name in DESCRIPTOR_CALL_KINDS:
             path = call.descriptor_path(call.arguments[0])
             may_write = _allows_writing(path)
         else:
@@ -162,20 +162,20 @@ class SyncRecorder:
         if flags & os.O_CREAT and flags & os.O_EXCL and os.path.lexists(path):  # The call fails.
             return
         parent = os.open(path.parent, os.O_PATH)
-        self._opening[call.thread] = _Opening(parent, path.name, is_durable=bool(flags & O_DSYNC))
+        self._opening[call.thread] = _PendingOpen(parent, path.name, is_durable=bool(flags & O_DSYNC))
         self._resolve_opens()
 
     def _resolve_opens(self) -> None:
         """Report to the tracker the files opened with O_SYNC or O_DIRECT that exist by now."""
         for thread, (folder, name, is_durable) in list(self._opening.items()):
-            with self._following():
+            with self._reporting_errors():
                 path = Path(f"/proc/self/fd/{folder}/{name}")
                 interface = "O_SYNC" if is_durable else "O_DIRECT"
                 self._tracker.record_bypass(path, interface, is_durable=is_durable)
                 os.close(self._opening.pop(thread).folder)
 
     @contextlib.contextmanager
-    def _following(self) -> Iterator[None]:
+    def _reporting_errors(self) -> Iterator[None]:
         """Catch errors from inspecting a syscall, and report them to the tracker unless the file or process is gone."""
         try:
             yield
@@ -203,15 +203,15 @@ def kind_and_paths(call: Syscall) -> tuple[str, list[Path]]:
     """Return the call's kind, such as "rename", or "", and its files' real paths, or none if it changes nothing."""
     if call.name == "msync":
         return "sync", [path.resolve() for path, _ in synced_files(call)[:1]]
-    if call.name in BY_DESCRIPTOR:
-        return BY_DESCRIPTOR[call.name], [call.descriptor_path(call.arguments[0]).readlink()]
-    if call.name in BY_NAME:
+    if call.name in DESCRIPTOR_CALL_KINDS:
+        return DESCRIPTOR_CALL_KINDS[call.name], [call.descriptor_path(call.arguments[0]).readlink()]
+    if call.name in PATH_CALL_KINDS:
         return _kind_and_named_paths(call)
     return "", []
 
 
 def _kind_and_named_paths(call: Syscall) -> tuple[str, list[Path]]:
-    kind = BY_NAME[call.name]
+    kind = PATH_CALL_KINDS[call.name]
     # Only the folder is resolved, because the file itself may be a link.
     paths = [Path(os.path.realpath(path.parent), path.name) for path in call.named_paths()]
     exists = os.path.lexists(paths[0])
