@@ -21,7 +21,7 @@ class KeepOnFailure:
     def __init__(self, on_error: Callable[[BaseException], bool]) -> None:
         self._on_error = on_error
         self._keeps_faults = False
-        self.last: BaseException | None = None
+        self.last_error: BaseException | None = None
         """The error that last ended a block."""
         self._deferred: list[tuple[BaseException, Callback]] = []
         self._thread = threading.get_ident()
@@ -32,8 +32,8 @@ class KeepOnFailure:
         try:
             yield
         except BaseException as error:
-            if error is not self.last:
-                self.last = error
+            if error is not self.last_error:
+                self.last_error = error
                 self._keeps_faults = self._on_error(error)
             if self._keeps_faults:
                 self._thread = threading.get_ident()

@@ -117,7 +117,7 @@ def watched() -> Iterator[None]:
             thread.join()
 
 
-def again_after_stall(call: Callable[[], T]) -> T:
+def retry_after_stall(call: Callable[[], T]) -> T:
     """Run a blocking call such as `recv`. Retry once if it times out and this process was suspended meanwhile."""
     before_s = stalled_s()
     try:

@@ -205,9 +205,9 @@ def pytest_sessionfinish(session: pytest.Session) -> None:
     uses_bench = "faults.host" in sys.modules or any("cluster" in getattr(skip, "keywords", ()) for skip in skips)
     if not uses_bench:
         return
-    from faults.host import blames_host
+    from faults.host import mentions_host_limitation
 
-    if blames_host([str(skip.longrepr) for skip in skips]):
+    if mentions_host_limitation([str(skip.longrepr) for skip in skips]):
         reporter.write_line("\nno test ran, because this machine lacks what they need")
         session.exitstatus = pytest.ExitCode.NO_TESTS_COLLECTED
 

@@ -67,7 +67,7 @@ class SyncTracker:
         self._journal = Journal(self._track, self._write_back)
         self._sizes: dict[TrackedFile, int] = {}
         """Each file's size before the oldest uncommitted journal change."""
-        self.not_followed: dict[str, str] = {}
+        self.untracked: dict[str, str] = {}
         """The I/O interfaces that the node has used and that escape some faults, each with the consequence."""
         self._tracking_error = ""
         """The error that made the tracker miss a sync. While it is set, the synced content of all files is unknown."""
@@ -178,7 +178,7 @@ class SyncTracker:
                 file = self._track(path)
                 file.bypass = interface
                 file.is_synchronous |= is_durable
-                self.not_followed[interface] = "such writes are never lost or torn, and have no crash points"
+                self.untracked[interface] = "such writes are never lost or torn, and have no crash points"
 
     def record_name(self, kind: str, paths: Sequence[Path]) -> None:
         """Record a syscall, such as the `kind` "rename", that is about to change a directory entry.
@@ -188,7 +188,7 @@ class SyncTracker:
         with self._lock:
             is_inside = [path.is_relative_to(self.folder.resolve()) for path in paths]
             if is_inside == [False, True]:  # Files from elsewhere may have been synced long ago.
-                self.not_followed["files that move into {data}"] = "they count as synced, even without an fsync"
+                self.untracked["files that move into {data}"] = "they count as synced, even without an fsync"
                 self._sync_each(self._untracked_paths(paths[0]))
             if self.model != "ext4" or not any(is_inside):
                 return
@@ -225,7 +225,7 @@ class SyncTracker:
     def record_unknown_sync(self, why: str) -> None:
         """Record a sync that the error `why` has hidden from the tracker. The next power loss then loses nothing."""
         self._tracking_error = self._tracking_error or why
-        self.not_followed["a call that the bench cannot follow"] = f"the next power loss loses nothing ({why})"
+        self.untracked["a call that the bench cannot follow"] = f"the next power loss loses nothing ({why})"
 
     # Copies
 
@@ -254,7 +254,7 @@ class SyncTracker:
     def _write_back(self, file: TrackedFile, span: range = WHOLE_FILE, *, is_budgeted: bool = False) -> None:
         """Save the bytes `span` as durable. With `is_budgeted`, a large copy is postponed if CPU time is used up."""
         if file.copy_is_stale and span is not WHOLE_FILE:
-            self.not_followed["msync at a high rate"] = "some calls count as a sync of the whole file"
+            self.untracked["msync at a high rate"] = "some calls count as a sync of the whole file"
         if file.copy_is_stale or file.is_too_large:
             span = WHOLE_FILE
         file.record_sync(os.fstat(file.descriptor), span)
@@ -282,7 +282,7 @@ class SyncTracker:
         file.copy(self._max_bytes - others_bytes, span, self._chunk_file)
         if file.is_too_large:
             excess = f"more than {self._max_bytes >> 20} MB of files"
-            self.not_followed[excess] = "the largest files lose nothing in a power loss"
+            self.untracked[excess] = "the largest files lose nothing in a power loss"
         self._memory_bytes = others_bytes + file.memory_bytes
         self._stale_files.discard(file)
 

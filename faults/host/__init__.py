@@ -17,9 +17,9 @@ if TYPE_CHECKING or (platform.system() == "Linux" and os.environ.get("BENCH_HOST
 else:
     from faults.host import portable as host
 
-__all__ = ["blames_host", "host"]
+__all__ = ["host", "mentions_host_limitation"]
 
 
-def blames_host(reasons: Collection[str]) -> bool:
+def mentions_host_limitation(reasons: Collection[str]) -> bool:
     """Return whether any of these skip reasons names a mechanism that the host lacks."""
     return any(lack in reason for lack in host.LACKS.values() for reason in reasons)

@@ -111,7 +111,7 @@ class ResponseReader:
     def read(self, connection: socket.socket, count: int) -> list[HttpResponse]:
         """Wait for `count` responses. Raises OSError if the connection ends, or HttpParserError if it is not HTTP."""
         while len(self._responses) < count:
-            if data := stalls.again_after_stall(lambda: connection.recv(RECV_BYTES)):
+            if data := stalls.retry_after_stall(lambda: connection.recv(RECV_BYTES)):
                 self._parser.feed_data(data)
             elif self._ends_at_close:
                 self.on_message_complete()

@@ -216,10 +216,10 @@ class ManagedProcess:
         """Wait until the program has exited or has survived its signal, for at most `STOP_DEADLINE_S`."""
         deadline_s = stalls.awake_s() + STOP_DEADLINE_S
         while self.alive and self.is_exiting and stalls.awake_s() < deadline_s:
-            self.follow_signal()
+            self.kill_childless_wrapper()
             self.wait(supervisor.KILL_POLL_S)
 
-    def follow_signal(self) -> None:
+    def kill_childless_wrapper(self) -> None:
         """Kill the program's wrapper shell if a signal from this process has ended its child. Call this periodically.
 
         After ``a & b & wait``, nothing would start that child again. Any other parent handles the loss by itself.

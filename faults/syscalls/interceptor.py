@@ -291,12 +291,12 @@ class SyscallInterceptor:
         if not self._sync_tracker or not self._data:
             return None
         if synchronous.is_synchronous_duplication(call, self._data):
-            self._sync_tracker.not_followed["a duplicated O_SYNC descriptor"] = "writes to it are not delayed or failed"
+            self._sync_tracker.untracked["a duplicated O_SYNC descriptor"] = "writes to it are not delayed or failed"
         if not synchronous.is_synchronous_open(call, self._data):
             return None
         result = synchronous.open_for_caller(call)
         if result is None:
-            self._sync_tracker.not_followed["an O_SYNC file that the bench cannot open"] = (
+            self._sync_tracker.untracked["an O_SYNC file that the bench cannot open"] = (
                 "writes are not delayed or failed"
             )
         return result

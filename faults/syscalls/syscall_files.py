@@ -81,7 +81,7 @@ class SyncRecorder:
         self._resolve_opens()  # Before a rename, or this thread's next open.
         if call.name in PARTLY_TRACKED:
             interface, consequence = PARTLY_TRACKED[call.name]
-            self._tracker.not_followed[interface] = consequence
+            self._tracker.untracked[interface] = consequence
         with self._reporting_errors():
             if call.name in FSYNC_CALLS:
                 for path, span in synced_files(call):

@@ -60,7 +60,7 @@ class LiveDisks(Disks):
         """
         for name, node in list(self._nodes.items()):
             node.synced.catch_up()
-            for interface, effect in node.synced.not_followed.copy().items():
+            for interface, effect in node.synced.untracked.copy().items():
                 if interface not in self._recorded_syscalls:
                     self._recorded_syscalls.add(interface)
                     self._timeline.record(UntrackedSyscall(self._timeline.clock(), name, interface, effect))

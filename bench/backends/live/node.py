@@ -99,7 +99,7 @@ class LiveNode(LiveProgram):
         if self.has_exited:
             exited_s = self._note_own_exit(incarnation)
             return Signalled(exited_s, self.name, self._ending_signal.name) if self._ending_signal else None
-        incarnation.process.follow_signal()
+        incarnation.process.kill_childless_wrapper()
         previous = self._pausing_signal
         self._pausing_signal = incarnation.process.pausing_signal()
         if previous is None or previous is not self._pausing_signal:

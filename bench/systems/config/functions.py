@@ -191,7 +191,7 @@ class FunctionConnection:
         """
         client = self._client
         try:
-            error = stalls.again_after_stall(lambda: call.exception(self._timeout_s))
+            error = stalls.retry_after_stall(lambda: call.exception(self._timeout_s))
         except TimeoutError:
             self.close()
             reason = f"{client.locate(function)}: {function} timed out after {self._timeout_s:g} s"

@@ -545,7 +545,7 @@ log = os.open(sys.argv[1], os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_SYNC, 0o6
 print(oct(os.fstat(log).st_mode), os.get_inheritable(log))"""
     with contextlib.closing(SyncTracker(tmp_path)) as tracker:
         assert launcher.run(SyscallInterceptor({}, tracker), program, tmp_path / "log") == ["0o100600 False"]
-    assert ("writes are not delayed or failed" in tracker.not_followed.values()) == (limit == 100)
+    assert ("writes are not delayed or failed" in tracker.untracked.values()) == (limit == 100)
 
 
 def test_a_synchronous_file_gets_only_the_umask_of_the_program(launcher: Launcher, tmp_path: Path) -> None:
@@ -611,7 +611,7 @@ def test_a_duplicate_of_a_synchronous_descriptor_is_reported(
     program = f"log = os.open(sys.argv[1], os.O_CREAT | os.O_WRONLY | os.O_SYNC)\n{statement}"
     with contextlib.closing(SyncTracker(tmp_path)) as tracker:
         launcher.run(SyscallInterceptor({}, tracker), program, tmp_path / "log")
-    assert ("a duplicated O_SYNC descriptor" in tracker.not_followed) == is_reported
+    assert ("a duplicated O_SYNC descriptor" in tracker.untracked) == is_reported
 
 
 def test_io_uring_is_denied_and_reported(launcher: Launcher, tmp_path: Path) -> None:
@@ -622,7 +622,7 @@ assert libc.syscall(425, 1, None) == -1
 print(errno.errorcode[ctypes.get_errno()])"""
     with contextlib.closing(SyncTracker(tmp_path / "data")) as tracker:
         assert launcher.run(SyscallInterceptor({}, tracker), program) == ["EPERM"]
-    assert list(tracker.not_followed) == ["io_uring"]
+    assert list(tracker.untracked) == ["io_uring"]
 
 
 def test_a_power_loss_undoes_symbolic_links_in_order_with_their_targets(launcher: Launcher, tmp_path: Path) -> None:

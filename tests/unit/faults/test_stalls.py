@@ -77,5 +77,5 @@ def test_a_timeout_is_repeated_only_after_a_stall(stall: Stall) -> None:
             raise
 
     with pytest.raises(TimeoutError):
-        stalls.again_after_stall(lambda: response.result(0))
-    assert stalls.again_after_stall(receive) == "late"
+        stalls.retry_after_stall(lambda: response.result(0))
+    assert stalls.retry_after_stall(receive) == "late"
