@@ -168,7 +168,7 @@ class Strand(OnLinks, frozen=True, kw_only=True):
 
     @property
     def state(self) -> str:
-        return "stranded for ever" if self.forever else "stranded"
+        return "silent until reconnected" if self.forever else "stranded"
 
     def begin(self, cluster: Mechanisms, targets: Sequence[Link]) -> Handle:
         handle = super().begin(cluster, targets)

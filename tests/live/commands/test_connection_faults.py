@@ -94,7 +94,7 @@ def test_the_faults_are_shown_reported_replayed_and_kept(terminal: Terminal, mon
         assert label in labels[link]
     bench(terminal, "reset n1")
     bench(terminal, "heal")
-    assert "stranded for ever" in from_live_page("picture").text
+    assert "silent until reconnected" in from_live_page("picture").text
     bench(terminal, "down")
 
     (interactive,) = terminal.folder.glob("runs/up-default/*")

@@ -142,7 +142,7 @@ def test_a_reset_is_noted_as_an_event() -> None:
 
 def test_a_strand_for_ever_is_noted_until_its_link_is_reset() -> None:
     strand = active(Strand(links=links("n1->n2"), forever=True), 1, 2)
-    assert notes(Verdict.OUTAGE, *strand) == "while n1->n2 was stranded for ever"
+    assert notes(Verdict.OUTAGE, *strand) == "while n1->n2 was silent until reconnected"
     assert notes(Verdict.OUTAGE, *strand, *active(Reset(links=links("n1->n2")), 3, 3)) == ""
 
 
