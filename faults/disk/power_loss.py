@@ -225,7 +225,7 @@ class SyncTracker:
     def record_unknown_sync(self, why: str) -> None:
         """Record a sync that the error `why` has hidden from the tracker. The next power loss then loses nothing."""
         self._tracking_error = self._tracking_error or why
-        self.untracked["a call that the bench cannot follow"] = f"the next power loss loses nothing ({why})"
+        self.untracked["a call that the bench cannot track"] = f"the next power loss loses nothing ({why})"
 
     # Copies
 
@@ -449,9 +449,9 @@ class SyncTracker:
     def _why_unknown(self, file: TrackedFile) -> str:
         """Return why the file's durable content is unknown, or "" if it is known."""
         if self._tracking_error:
-            return f"the bench could not follow a sync ({self._tracking_error})"
+            return f"the bench could not track a sync ({self._tracking_error})"
         if file.bypass:
-            return f"the bench cannot follow {file.bypass}; use plain writes and fsync, or --faults -power_loss"
+            return f"the bench cannot track {file.bypass}; use plain writes and fsync, or --faults -power_loss"
         if file.is_too_large:
             return f"it is too large to track; configure files of less than {self._max_bytes >> 20} MB in all"
         if file.copy_is_stale:
