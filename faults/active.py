@@ -32,7 +32,6 @@ class ActiveFaults(Generic[T, S]):
         self.states: Mapping[T, S] = dict.fromkeys(targets, healthy)
         """The combined effect on each target. A change replaces the mapping, so readers need no lock."""
         self.lock = threading.RLock()
-        """Held while a change is applied."""
         self._effects: dict[T, list[S]] = {target: [] for target in self.states}
         self._healthy = healthy
         self._enforce = enforce

@@ -22,7 +22,6 @@ class KeepOnFailure:
         self._on_error = on_error
         self._keeps_faults = False
         self.last_error: BaseException | None = None
-        """The error that last ended a block."""
         self._deferred: list[tuple[BaseException, Callback]] = []
         self._thread = threading.get_ident()
 

@@ -5,7 +5,6 @@ from collections.abc import Iterable, Sequence
 from faults.links import Link
 
 MAX_NAMES = 3
-"""The number of names that `some_of` lists."""
 
 
 def listed(names: Sequence[str], conjunction: str = "and") -> str:

@@ -72,7 +72,6 @@ class Clock:
 
 
 CLOCK = Clock()
-"""The clock of this process."""
 
 
 def awake_s() -> float:

@@ -62,8 +62,7 @@ class TrackedFile:
         self.torn: TornWrite | None = None
         """The torn write that the last `revert` left, if any."""
         self._zeros_from: int | None = None
-        self._modified_ns = 0
-        """The modification time at the last sync."""
+        self._synced_mtime_ns = 0
         self.memory_bytes = 0
         """The space that the copy takes, in memory or in a `ChunkFile`."""
         self._chunks: dict[int, Chunk] = {}
@@ -77,7 +76,7 @@ class TrackedFile:
     def record_sync(self, info: os.stat_result, span: range = WHOLE_FILE) -> None:
         """Record a sync of the bytes `span`, given the file's stat result. Call `copy` to save the content."""
         self.size = min(info.st_size, max(self.size, span.stop))
-        self._modified_ns = info.st_mtime_ns
+        self._synced_mtime_ns = info.st_mtime_ns
         self.copy_is_stale = True
         self.sync_failed = False
         if span is WHOLE_FILE:
@@ -118,7 +117,7 @@ class TrackedFile:
     def adopt_synced_content(self, other: TrackedFile) -> None:
         """Replace this file's saved synced content with the content saved in `other`."""
         self.size = other.size
-        self._modified_ns = other._modified_ns
+        self._synced_mtime_ns = other._synced_mtime_ns
         self._chunks = other._chunks
         self.is_too_large = other.is_too_large
 
@@ -169,7 +168,7 @@ class TrackedFile:
     def has_changed(self) -> bool:
         """Return whether the size or modification time differs from that at the last sync."""
         info = os.fstat(self.descriptor)
-        return info.st_size != self.size or (info.st_size > 0 and info.st_mtime_ns != self._modified_ns)
+        return info.st_size != self.size or (info.st_size > 0 and info.st_mtime_ns != self._synced_mtime_ns)
 
     def is_unchanged_since(self, before: os.stat_result) -> bool:
         info = os.fstat(self.descriptor)

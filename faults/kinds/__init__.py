@@ -86,7 +86,6 @@ AnyFault = (
 )
 """The union of all faults, by which msgspec decodes one."""
 FAULT_CLASSES: dict[str, type[Fault]] = {kind.__name__: kind for kind in get_args(AnyFault)}
-"""The classes by name."""
 
 
 class Kind(NamedTuple):

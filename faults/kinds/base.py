@@ -30,7 +30,6 @@ Seconds = Annotated[float, msgspec.Meta(ge=0, le=86_400)]
 Milliseconds = Annotated[int, msgspec.Meta(ge=0, le=600_000)]
 
 Target = str | Link
-"""A node or a link."""
 
 
 NODE = "node"

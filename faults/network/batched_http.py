@@ -27,8 +27,7 @@ RESPONSE_TIMEOUT_S = 11.0
 HTTP_ERRORS = (OSError, HTTPException, HttpParserError)
 """Exceptions for a missing or malformed response."""
 
-PLACEHOLDER = HttpResponse(200, b"{}")
-"""The response to a request that is only queued."""
+RESPONSE_WHILE_QUEUED = HttpResponse(200, b"{}")
 
 
 class Requests:
@@ -68,7 +67,7 @@ class Requests:
         request = head.encode() + content
         if self._batch is not None:
             self._batch.append(request)
-            return PLACEHOLDER
+            return RESPONSE_WHILE_QUEUED
         (response,) = _exchange(Address.parse(parts.netloc), [request])
         return response
 

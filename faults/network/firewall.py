@@ -106,7 +106,6 @@ class Firewall:
         self._cut_since_s: dict[tuple[Route, str], float] = {}
         """The time since which a rule has dropped each sender's packets."""
         self._rules_changed_s: dict[str, float] = {}
-        """The time of the last change to each source's rules."""
         self._next_scan_s: dict[str, float] = {}
 
     # Cuts

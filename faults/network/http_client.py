@@ -16,8 +16,7 @@ from faults.links import Address
 
 RECV_BYTES = 1 << 16
 LENGTH_HEADERS = ("content-length", "transfer-encoding")
-URL_SYNTAX = "!$%&'()*+,/:;=?@[]"
-"""The characters that stay unescaped in a path."""
+UNESCAPED_IN_PATH = "!$%&'()*+,/:;=?@[]"
 FIRST_FINAL_STATUS = 200
 """Lower statuses, such as 100 Continue, only precede the response."""
 
@@ -55,7 +54,7 @@ class HttpClient:
         if body or method != "GET":
             fields["Content-Length"] = str(len(body))
         fields |= {name.title(): value for name, value in headers.items()}
-        lines = [f"{method} {quote(path, URL_SYNTAX)} HTTP/1.1", *map(": ".join, fields.items())]
+        lines = [f"{method} {quote(path, UNESCAPED_IN_PATH)} HTTP/1.1", *map(": ".join, fields.items())]
         if any("\r" in line or "\n" in line for line in lines):
             raise OSError("a header has a line break")
         head = "\r\n".join(lines) + "\r\n\r\n"

@@ -58,7 +58,6 @@ SOCKET = struct.Struct("=B7x16s16s28xI")
 TIMER = struct.Struct("=2xB49xI")
 """A socket's running timer, and the timer's remaining milliseconds."""
 KEEPALIVE_TIMER = 2
-"""The value that identifies this timer in `TIMER`."""
 ATTRIBUTES_OFFSET = 72
 """The position of a message's first attribute, after its `struct inet_diag_msg`."""
 ATTRIBUTE_HEADER = struct.Struct("=HH")

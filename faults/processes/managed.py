@@ -57,8 +57,7 @@ DEFAULT_OPEN_FILES = 1024
 """The usual soft limit on open files. Not higher, because some programs scan all possible descriptors at startup."""
 EXIT_CANNOT_EXECUTE = 126
 """The shell's exit status for a command that cannot be executed."""
-_SUPERVISORS: set[int] = set()
-"""The IDs of the supervisors that this process has launched."""
+_SUPERVISOR_PIDS: set[int] = set()
 
 
 @contextlib.contextmanager
@@ -144,7 +143,7 @@ def run_program(
 def was_launched(pid: int) -> bool:
     """Return whether the process belongs to a program that this process has launched, such as a node or Toxiproxy."""
     try:
-        return not _SUPERVISORS.isdisjoint(parent.pid for parent in psutil.Process(pid).parents())
+        return not _SUPERVISOR_PIDS.isdisjoint(parent.pid for parent in psutil.Process(pid).parents())
     except psutil.Error:
         return False
 
@@ -155,7 +154,7 @@ class ManagedProcess:
     def __init__(self, process: Any, control: socket.socket, interceptor: SyscallInterceptor | None = None) -> None:
         self.interceptor = interceptor
         self._supervisor = process
-        _SUPERVISORS.add(process.pid)
+        _SUPERVISOR_PIDS.add(process.pid)
         self._control = control
         self._pid_lock = threading.Lock()
         self._pid: int | None = None
@@ -230,7 +229,7 @@ class ManagedProcess:
         died_s = self._died_s.setdefault(sent.pid, stalls.awake_s())
         if stalls.awake_s() < died_s + WRAPPER_EXIT_S:
             return
-        if sent.is_under_shell:
+        if sent.parent_is_shell:
             supervisor.send_signal([self.pid], signal.SIGKILL)
         else:
             self._signal_monitor.ignore_up_to(sent)

@@ -35,8 +35,7 @@ class SentSignal(NamedTuple):
     at_s: float
     number: signal.Signals
     pid: int
-    is_under_shell: bool
-    """Whether the parent of the receiver was a shell."""
+    parent_is_shell: bool
 
 
 _sent: dict[int, SentSignal] = {}
@@ -100,6 +99,6 @@ def _note_signal(pid: int, number: signal.Signals) -> None:
     with contextlib.suppress(psutil.Error):  # The receiver may be gone, or another user's.
         ancestors = psutil.Process(pid).parents()
         parent_program = Path(ancestors[0].exe()).name if ancestors else ""
-    sent = SentSignal(time.monotonic(), number, pid, is_under_shell=bool(SHELLS.fullmatch(parent_program)))
+    sent = SentSignal(time.monotonic(), number, pid, parent_is_shell=bool(SHELLS.fullmatch(parent_program)))
     for root in (pid, *(ancestor.pid for ancestor in ancestors)):
         _sent[root] = sent

@@ -79,8 +79,7 @@ MESSAGE_START = struct.Struct("=QI4xQQ")
 """The start of a `struct msghdr`: the pointer and length of its address, and the pointer and number of its buffers."""
 MAX_MESSAGES = 1024
 """The kernel sends no more in one `sendmmsg`."""
-MAX_ERROR_BYTES = 1024
-"""The limit on the child's report of a failed installation."""
+MAX_INSTALL_ERROR_BYTES = 1024
 DatagramFilters = Mapping[Address, Callable[[], bool]]
 """For each UDP port of a peer, a function that returns whether to drop the next datagram."""
 
@@ -181,7 +180,7 @@ class SyscallInterceptor:
 
     def _serve(self) -> None:
         with self._bench_socket:
-            message, received, _, _ = socket.recv_fds(self._bench_socket, MAX_ERROR_BYTES, 1)
+            message, received, _, _ = socket.recv_fds(self._bench_socket, MAX_INSTALL_ERROR_BYTES, 1)
             if not received:
                 self.install_error = message.decode() or None
                 return

@@ -188,7 +188,6 @@ NOTIFICATION = struct.Struct("=QII iIQ 6Q")
 RESPONSE = struct.Struct("=QqiI")
 """A call's ID, its result, its negated errno, and flags."""
 FLAG_CONTINUE = 1
-"""The flag of a response that lets the call run."""
 
 UNREADABLE = (OSError, OverflowError, struct.error)
 """The errors in reading a call's arguments: the caller is gone, or the kernel will reject them."""

@@ -31,13 +31,11 @@ PATH_CALL_KINDS: Mapping[str, str] = {
     **dict.fromkeys(("mkdir", "mkdirat"), "mkdir"),
     "truncate": "truncate",
 }
-"""The kind of each system call that takes paths."""
 DESCRIPTOR_CALL_KINDS: Mapping[str, str] = {
     **dict.fromkeys(FSYNC_CALLS, "sync"),
     "ftruncate": "truncate",
     "fallocate": "allocate",
 }
-"""The kind of each system call that takes an open file."""
 RENAME_EXCHANGE = 2
 """The flag by which `renameat2` swaps two names."""
 MAX_FILE_BYTES = 1 << 44
@@ -64,15 +62,14 @@ class SyncRecorder:
 
     def __init__(self, tracker: SyncTracker) -> None:
         self._tracker = tracker
-        self._opening: dict[int, _PendingOpen] = {}
-        """Keyed by thread."""
+        self._opens_by_thread: dict[int, _PendingOpen] = {}
         tracker.record_start()
 
     def close(self) -> None:
         """Record that the program has exited."""
         self._resolve_opens()
-        while self._opening:
-            _, opening = self._opening.popitem()
+        while self._opens_by_thread:
+            _, opening = self._opens_by_thread.popitem()
             os.close(opening.folder)
         self._tracker.record_exit()
 
@@ -156,23 +153,23 @@ class SyncRecorder:
             return
         if flags & os.O_TMPFILE == os.O_TMPFILE:
             raise OSError("an O_TMPFILE file has no name")
-        if call.thread in self._opening:  # The previous file was deleted or never created.
-            os.close(self._opening.pop(call.thread).folder)
+        if call.thread in self._opens_by_thread:  # The previous file was deleted or never created.
+            os.close(self._opens_by_thread.pop(call.thread).folder)
         (path,) = call.named_paths()
         if flags & os.O_CREAT and flags & os.O_EXCL and os.path.lexists(path):  # The call fails.
             return
         parent = os.open(path.parent, os.O_PATH)
-        self._opening[call.thread] = _PendingOpen(parent, path.name, is_durable=bool(flags & O_DSYNC))
+        self._opens_by_thread[call.thread] = _PendingOpen(parent, path.name, is_durable=bool(flags & O_DSYNC))
         self._resolve_opens()
 
     def _resolve_opens(self) -> None:
         """Report to the tracker the files opened with O_SYNC or O_DIRECT that exist by now."""
-        for thread, (folder, name, is_durable) in list(self._opening.items()):
+        for thread, (folder, name, is_durable) in list(self._opens_by_thread.items()):
             with self._reporting_errors():
                 path = Path(f"/proc/self/fd/{folder}/{name}")
                 interface = "O_SYNC" if is_durable else "O_DIRECT"
                 self._tracker.record_bypass(path, interface, is_durable=is_durable)
-                os.close(self._opening.pop(thread).folder)
+                os.close(self._opens_by_thread.pop(thread).folder)
 
     @contextlib.contextmanager
     def _reporting_errors(self) -> Iterator[None]:
