@@ -13,7 +13,7 @@ from typing import Generic, Protocol, TypeVar
 
 
 class Summable(Protocol):
-    """The effect of a fault. Adding two effects combines them."""
+    """A fault's effect on a node or link, such as `LinkState`. Adding two effects gives their combined effect."""
 
     def __add__(self: S, other: S, /) -> S: ...
 
@@ -37,7 +37,7 @@ class ActiveFaults(Generic[T, S]):
         self._enforce = enforce
 
     def extend(self, targets: Iterable[T]) -> None:
-        """Add targets. Existing targets keep their effects."""
+        """Start tracking more nodes or links, without faults. Those that are already tracked keep their effects."""
         with self.lock:
             new = [target for target in targets if target not in self.states]
             self._effects |= {target: [] for target in new}
@@ -57,7 +57,7 @@ class ActiveFaults(Generic[T, S]):
 
     @contextlib.contextmanager
     def applied(self, targets: Sequence[T], effect: S) -> Iterator[None]:
-        """Add an effect until the block ends."""
+        """Apply a fault's effect to these nodes or links until the block ends."""
         self.add(targets, effect)
         with contextlib.ExitStack() as end:
             end.callback(self.remove, targets, effect)

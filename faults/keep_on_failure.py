@@ -59,7 +59,7 @@ class KeepOnFailure:
         self._deferred.clear()
 
     def _is_unwinding(self) -> bool:
-        """Return whether an error whose cleanup was deferred is still being handled."""
+        """Return whether an exception that has left faults active is still being handled."""
         deferred_ids = {id(error) for error, _ in self._deferred}
         return any(id(error) in deferred_ids for error in handled_errors())
 

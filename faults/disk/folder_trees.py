@@ -46,7 +46,7 @@ def walk(root: Path) -> dict[Path, os.stat_result]:
 
 
 def synced_tree(current: Tree, listings: Listings) -> Tree:
-    """Return the tree after a power loss: each folder's synced `listings`, minus the old names of synced renames."""
+    """Return the paths that survive a power loss: each folder's entries at its last fsync, given as `listings`."""
     listed: Tree = {}
 
     def descend(path: Path, inode: Inode) -> None:
@@ -70,7 +70,7 @@ def differences(first: Tree, second: Tree) -> list[Path]:
 
 
 def rebuild(current: Tree, wanted: Tree, files: Mapping[Inode, TrackedFile]) -> None:
-    """Change the files on disk from the tree `current` to `wanted`, restoring missing entries from `files`."""
+    """Delete and restore files on disk, so that the tree `current` becomes `wanted`. `files` has their content."""
     for path in differences(current, wanted):
         remove(path)
     for path, inode in wanted.items():

@@ -34,7 +34,7 @@ CLOCK_REALTIME_COARSE = 5
 
 
 def file_clock_ns() -> int:
-    """Return the earliest time that the kernel can give to a file that changes from now on."""
+    """Return the current time on the coarse clock from which the kernel takes file timestamps."""
     return time.clock_gettime_ns(CLOCK_REALTIME_COARSE)
 
 
@@ -93,7 +93,7 @@ class Journal:
         self._add(self._removal_change(path))
 
     def record_rename(self, source: Path, target: Path, max_bytes: int) -> None:
-        """Record a rename. `max_bytes` limits the memory for saving the content that the rename makes durable."""
+        """Record a rename as uncommitted. `max_bytes` limits the copy of the data that ext4 flushes along with it."""
         removal = self._removal_change(target)
         mode = source.lstat().st_mode
 
@@ -207,7 +207,7 @@ class Journal:
             self._commit_oldest(1)
 
     def _commit_oldest(self, count: int) -> None:
-        """Commit the oldest `count` changes, and write back the rewritten files that are closed."""
+        """Commit the oldest `count` changes. Also flush the files that were truncated to zero and are now closed."""
         for _ in range(count):
             self.changes.pop(0).on_commit()
         for file, descriptors in list(self._rewritten.items()):

@@ -94,7 +94,7 @@ class SyncTracker:
     # The node's file operations. These methods raise OSError.
 
     def record_start(self) -> None:
-        """Record the node's start. Changes since its exit count as synced, as other programs' syncs are invisible."""
+        """Record the node's start. Files that other programs have changed since its last exit count as synced."""
         with self._lock:
             previous = self._stamps
             self._stamps = self._read_stamps()
@@ -223,7 +223,7 @@ class SyncTracker:
             self._sizes = {file: os.fstat(file.descriptor).st_size for file in self._files.values()}
 
     def record_unknown_sync(self, why: str) -> None:
-        """Record a sync that the error `why` has hidden from the tracker. The next power loss then loses nothing."""
+        """Record that the error `why` may have hidden an fsync. To be safe, the next power loss discards nothing."""
         self._tracking_error = self._tracking_error or why
         self.untracked["a call that the bench cannot track"] = f"the next power loss loses nothing ({why})"
 
@@ -235,7 +235,7 @@ class SyncTracker:
             self._chunk_file = ChunkFile(folder)
 
     def catch_up(self) -> bool:
-        """Save the synced content of idle files that the CPU budget had postponed. Return whether none is left."""
+        """Make the copies of synced files that were postponed to save CPU time. Return whether all are up to date."""
         with self._lock:
             self._journal.run_timer()
             for file in list(self._stale_files):
@@ -244,7 +244,7 @@ class SyncTracker:
             return not self._stale_files
 
     def expect_power_loss(self) -> None:
-        """Lift the CPU budget for saving synced content, and wait up to `CATCH_UP_S` until all of it is saved."""
+        """Prepare for a power loss: wait up to `CATCH_UP_S` until all synced content is copied, at any CPU cost."""
         with self._lock:
             self._budget_s = math.inf
         deadline_s = stalls.awake_s() + CATCH_UP_S
@@ -252,7 +252,7 @@ class SyncTracker:
             time.sleep(CATCH_UP_POLL_S)
 
     def _write_back(self, file: TrackedFile, span: range = WHOLE_FILE, *, is_budgeted: bool = False) -> None:
-        """Save the bytes `span` as durable. With `is_budgeted`, a large copy is postponed if CPU time is used up."""
+        """Copy the file's bytes `span` as synced. With `is_budgeted`, postpone a large copy if CPU time is short."""
         if file.copy_is_stale and span is not WHOLE_FILE:
             self.untracked["msync at a high rate"] = "some calls count as a sync of the whole file"
         if file.copy_is_stale or file.is_too_large:
@@ -327,7 +327,7 @@ class SyncTracker:
         return file
 
     def _prune(self) -> None:
-        """Drop the removed files that no power loss can bring back."""
+        """Stop tracking the deleted files that no power loss can bring back."""
         if time.monotonic() < self._prune_at_s and len(self._files) < self._prune_at_files:
             return
         needed = self._journal.files()

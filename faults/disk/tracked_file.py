@@ -178,7 +178,7 @@ class TrackedFile:
         return os.fstat(self.descriptor).st_size > self.size
 
     def has_dirty_pages(self) -> bool:
-        """Return whether the kernel holds data that it has not written yet. False if it cannot report that."""
+        """Return whether the page cache has unwritten data of this file. Always False before Linux 6.5."""
         whole_file = (ctypes.c_uint64 * 2)()  # struct cachestat_range
         pages = (ctypes.c_uint64 * 5)()  # struct cachestat
         result = ctypes.CDLL(None).syscall(CACHESTAT, self.descriptor, whole_file, pages, 0)
@@ -211,7 +211,7 @@ class TrackedFile:
         return abs(size - new_size) + overwritten
 
     def _torn_write(self, changed: Sequence[int], kept: Collection[int], size: int, new_size: int) -> TornWrite | None:
-        """Describe a write of which only the `kept` of the `changed` sectors survived, or return None if none tore."""
+        """Return the torn write if only some (`kept`) of the unsynced (`changed`) sectors survived, or else None."""
         synced_size = self.size if self._zeros_from is None else self._zeros_from
         if not changed or len(kept) == len(changed) or not (kept or synced_size < self.size):
             return None

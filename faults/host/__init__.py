@@ -21,5 +21,5 @@ __all__ = ["host", "mentions_host_limitation"]
 
 
 def mentions_host_limitation(reasons: Collection[str]) -> bool:
-    """Return whether any of these skip reasons names a mechanism that the host lacks."""
+    """Return whether any of these reasons for skipping a test is a Linux feature that this machine lacks."""
     return any(lack in reason for lack in host.LACKS.values() for reason in reasons)

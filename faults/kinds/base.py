@@ -37,7 +37,7 @@ NODE = "node"
 
 
 def combined_hits(each: Iterable[Hits | None]) -> Hits | None:
-    """Add up a fault's hits on its targets, keeping the most serious reason for a miss. Return None if all are None."""
+    """Sum what a fault affected on each target, with the worst reason for having no effect. None if all are None."""
     counted = [hits for hits in each if hits is not None]
     if not counted:
         return None
@@ -220,7 +220,7 @@ class Fault(Action, frozen=True, kw_only=True):
 
     @property
     def delay_s(self) -> float:
-        """The longest delay that the fault adds to a message or an fsync. Its effect outlasts it by this time."""
+        """The longest delay that the fault adds to a message or an fsync. Effects can linger this long after a heal."""
         return 0.0
 
     def renamed(self, rename: Callable[[str], str]) -> Self:
@@ -244,12 +244,12 @@ class Fault(Action, frozen=True, kw_only=True):
         raise NotImplementedError
 
     def replaces(self, earlier: "Fault") -> bool:
-        """Return whether `Cluster.begin` of this fault ends `earlier`, from a previous `begin`, on shared targets."""
+        """Return whether `Cluster.begin` of this fault ends the active fault `earlier` where their targets overlap."""
         return type(earlier) is type(self)
 
     def check(self, cluster: Mechanisms, targets: Sequence[Any]) -> None:
         """Raise UserError if the fault cannot begin on these targets."""
 
     def begin(self, cluster: Mechanisms, targets: Sequence[Any]) -> Handle:
-        """Disturb the targets, and return the handle that ends the fault."""
+        """Inject the fault on the nodes or links `targets`, and return the handle that ends the fault."""
         raise NotImplementedError

@@ -53,9 +53,8 @@ class OnLinks(LinkFault, frozen=True, kw_only=True):
     """A fault on the links from `sources` to `targets`, and back if `both_ways`. An empty side means all other nodes.
 
     A side may name `CLIENT` and applications, but an empty side never includes them. For any other set of links, give
-    `links` instead. It names each direction separately, and
-    `both_ways` does not apply to it. Raises UserError unless either sides or `links` are given, and for a node that is
-    on both sides.
+    `links` instead. It names each direction separately, and `both_ways` does not apply to it. Raises UserError unless
+    either sides or `links` are given, and for a node that is on both sides.
     """
 
     sources: tuple[Name, ...] = ()

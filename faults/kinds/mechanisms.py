@@ -36,7 +36,7 @@ class Launch(NamedTuple):
 
 
 class RunningProgram(Protocol):
-    """The process of an application or a node, followed across all its restarts."""
+    """The process of an application or a node, across all its restarts."""
 
     @property
     def pid(self) -> int | None: ...
@@ -81,7 +81,7 @@ class Processes(abc.ABC):
         raise NotImplementedError
 
     def finish_application(self, name: str) -> None:
-        """Kill the application for good: the end of its faults does not start it again."""
+        """Kill the application permanently, so that healing its faults does not restart it."""
         raise NotImplementedError
 
     def _enforce_all(self, previous: Mapping[str, NodeState]) -> None:
@@ -102,7 +102,7 @@ class Processes(abc.ABC):
 
     @abc.abstractmethod
     def responds(self, node: str) -> bool:
-        """Return whether the node responds. Raises DidNotStartError if it never will."""
+        """Return whether the node responds to requests. Raises DidNotStartError if the node has failed to start."""
 
     @abc.abstractmethod
     def address(self, node: str) -> str:
@@ -126,7 +126,7 @@ class Processes(abc.ABC):
         """Record the exits so far, and return the nodes that are down and will not be restarted automatically."""
 
     def settle(self, nodes: Iterable[str]) -> None:  # noqa: B027
-        """Wait for any of the nodes that are exiting, and record signals sent by the user as faults."""
+        """Wait until nodes that are exiting are gone. Record signals from the user, such as a kill -9, as faults."""
 
     def supervised(self) -> AbstractContextManager[None]:
         """Restart live nodes that crash during the block. Outside it, a crash ends a wait with NodeCrashedError."""
@@ -208,7 +208,7 @@ class Disks(abc.ABC):
         return None
 
     def prepare_deletion(self, node: str, kind: str) -> Callable[[], None]:
-        """Return a function that deletes the node's files of this kind. Raises ValueError for an unknown kind."""
+        """Return a function that deletes the node's files of a `kind` such as "log", or raise ValueError."""
         raise NotImplementedError
 
     def damage(self, node: str, damage: Damage, pattern: str) -> int:

@@ -98,7 +98,7 @@ class Backlogs:
         }
 
     def _find_stuck(self, backlogs: Mapping[Stream, _Backlog]) -> set[Stream]:
-        """Return the streams with a congested socket whose receiver has not read `PROGRESS_BYTES` lately."""
+        """Return the streams with a full send buffer whose receiver read less than `PROGRESS_BYTES` in `PROGRESS_S`."""
         now_s = time.monotonic()
         recent = {inode: then for inode, then in self._checkpoints.items() if now_s - then[0] < PROGRESS_S}
         self._checkpoints = {}
@@ -122,9 +122,9 @@ class Backlogs:
 
 
 def next_step(old: LinkState, new: LinkState) -> LinkState:
-    """Return the state that follows `old` on the way to `new`, for a stream that has a backlog.
+    """Return the next safe step from the faults `old` to `new`, for a proxy stream with many undelivered bytes.
 
-    A step releases the backlog at most once, since the next step would block if the receiver did not take it.
+    A step flushes those bytes at most once, because a second flush would block if the receiver stopped reading.
     """
     if old.rate_kib_s is not None and new.rate_kib_s is None:
         return replace(old, rate_kib_s=None)

@@ -111,7 +111,7 @@ class Firewall:
     # Cuts
 
     def add_rules(self, rules: Rules) -> None:
-        """Enforce these rules in addition to the present ones. They apply to every packet that is sent afterwards."""
+        """Start dropping packets according to `rules`, in addition to the rules that already apply."""
         merged = {route: senders | self.rules.get(route, senders) for route, senders in rules.items()}
         changed = [route for route in merged if merged[route] != self.rules.get(route)]
         self.rules = {**self.rules, **merged}
@@ -124,7 +124,7 @@ class Firewall:
                 self._cut_since_s.setdefault((route, sender), time.monotonic())
 
     def keep_rules(self, rules: Rules) -> None:
-        """Lift all rules except these, which `add_rules` must have added."""
+        """Remove all packet-drop rules except `rules`, which `add_rules` must have added."""
         changed = [route for route in self.rules if self.rules[route] != rules.get(route)]
         self.rules = rules
         for route, sender in list(self._cut_since_s):
@@ -170,7 +170,7 @@ class Firewall:
         return release
 
     def reset(self, routes: Collection[Route]) -> int:
-        """Reset the open connections, and return their number. An RST does not cross a cut, but waits for its heal."""
+        """Reset the routes' open connections, and return their number. On a cut route, the RST is sent at the heal."""
         ends = [end for end in self._hold_connections(routes) if not end.is_reset]
         for end in ends:
             end.is_reset = True
@@ -180,7 +180,7 @@ class Firewall:
     # Upkeep
 
     def count(self, routes: Iterable[Route]) -> None:
-        """Update `dropped` for these routes, and add to `leaks` any route on which data has crossed a cut."""
+        """Update the routes' counts of `dropped` packets, and add to `leaks` any route where data has crossed a cut."""
         for source in _sources(route for route in routes if route in self.rules):
             self._scan(source)
         for route, listener in self._stand_ins.items():
@@ -253,7 +253,7 @@ class Firewall:
     def _scan(self, source: str, holding: Collection[Route] = ()) -> bool:
         """Apply the rules to the sockets of `source`'s Toxiproxy, and keep duplicates for the routes in `holding`.
 
-        Returns False if the server may be in the middle of opening a connection on one of those. Without `holding`,
+        Returns False if the server may be in the middle of opening a connection on such a route. Without `holding`,
         returns False if any connection waits to be accepted, since it may have inherited its listener's drops.
         """
         server = self._servers[source]
@@ -426,7 +426,7 @@ def _identify(server: ToxiproxyServer, borrowed: TcpSocket) -> _ProxySocket | No
 
 
 def _may_be_dialling(server: ToxiproxyServer, to_source: list[TcpInfo], to_target: list[TcpInfo]) -> bool:
-    """Return whether a proxy's sockets to each side suggest an accepted connection that awaits its target."""
+    """Return whether a proxy may have accepted a connection without having connected to the target yet."""
     unanswered = [info for info in to_source if info.segments_sent == 0]
     if not any(info.sent_ms_ago < 1000 * BUSY_SETTLE_S for info in unanswered):
         return False

@@ -142,7 +142,7 @@ class ToxiproxyNetwork:
                 self._update()
 
     def undoes(self, change: UserChange, link: Link, effect: LinkState) -> bool:
-        """Return whether the user's change to a proxy has removed any part of a fault's `effect` on `link`."""
+        """Return whether a change through Toxiproxy's API has removed any part of a fault's `effect` on `link`."""
         alone = dict.fromkeys(self.faults.states, UP) | {link: effect}
         return not change.removed.isdisjoint(self._streams(change.route, alone).settings())
 
@@ -235,11 +235,11 @@ class ToxiproxyNetwork:
                 self._bytes.count(routes)
 
     def leaks(self) -> set[Link]:
-        """Return the links on whose connections bytes have passed while their packets were to be dropped."""
+        """Return the links on which data has arrived although a fault should have dropped all packets."""
         return {route.link for route in self._firewall.leaks.copy()}
 
     def overdue(self) -> set[Link]:
-        """Return the links on whose connections bytes have kept passing under an outdated delay or limit."""
+        """Return the links that keep an old delay or bandwidth limit, because a stuck receiver blocks the change."""
         return {route.link for route in self._backlogs.overdue.copy()}
 
     def has_borrowed(self, inode: int) -> bool:
@@ -291,7 +291,7 @@ class ToxiproxyNetwork:
                 self._call_with_restart(self._apply)
 
     def admits(self, port: int) -> bool:
-        """Prepare the proxy on `port` for a connection. Return False if it would accept one that its target refuses.
+        """Update the proxy on `port` before a connect. Return False to refuse it, as the target does not listen.
 
         Running nodes open and close ports, and the next poll can come too late. In Galera, a peer connects as soon as
         a port opens. ZooKeeper listens for followers only while it leads, and they retry a refused connection but not
@@ -390,7 +390,7 @@ class ToxiproxyNetwork:
         return Streams(_hold_instead_of_blackhole(streams.up), _hold_instead_of_blackhole(streams.down))
 
     def _carries_reverse(self, route: Route) -> bool:
-        """Return whether the bytes that the target sends on the route's connections belong to the reverse link."""
+        """Return whether the responses on this route from A to B count as traffic of the link B->A."""
         return self._both_ways or route.link.source in self._clients
 
     def _returning_state(self, route: Route, states: Mapping[Link, LinkState]) -> LinkState:
@@ -484,7 +484,7 @@ class ToxiproxyNetwork:
 
 
 def _links_of(routes: Collection[Route]) -> list[Link]:
-    """Return the links of the routes, and then those of the other direction that have no route."""
+    """Return the links of the routes, followed by their reverse links, without duplicates."""
     return list(dict.fromkeys([*(route.link for route in routes), *(route.link.reverse for route in routes)]))
 
 

@@ -155,7 +155,7 @@ def place_toxics(streams: Streams, route: Route, own: LinkState) -> Streams:
 
 
 def duplex_streams(forward: LinkState, reverse: LinkState) -> Streams:
-    """Return the streams of a proxy that carries a link and its reverse. Refusing only `reverse` blackholes it."""
+    """Combine the faults of A->B and B->A for the proxy A->B. A refusal of only B->A becomes a blackhole."""
     if forward.cut is Mode.REFUSE:
         return Streams(forward, UP)
     if reverse.cut is Mode.REFUSE:
@@ -283,7 +283,7 @@ class Toxics:
             self._finish(server, [changes[route] for route in server.routes if route in changes])
 
     def _release_held(self, changes: Mapping[Route, ProxyChange]) -> None:
-        """Remove the holds that these changes end, and wait `DELIVERY_S` for their bytes to drain."""
+        """Remove the toxics of the HOLD cuts that end, and wait `DELIVERY_S` for the buffered bytes to drain."""
         has_released = False
         for route, change in changes.items():
             for toxic in change.released_holds():
@@ -389,7 +389,7 @@ def _name_of(toxic: LinkToxic, stream: str) -> str:
 
 
 def _parse_toxic(route: Route, name: str, **toxic: Any) -> Toxic:
-    """Return the fault for Toxiproxy's description of a toxic."""
+    """Convert a toxic from Toxiproxy's JSON into a `Toxic` fault on the route's link."""
     return Toxic(
         links=(route.link,),
         type=toxic["type"],
@@ -402,7 +402,7 @@ def _parse_toxic(route: Route, name: str, **toxic: Any) -> Toxic:
 
 
 def _intact_part(state: LinkState, stream: str, intact: AbstractSet[str]) -> LinkState:
-    """Return `state` without the faults whose toxics the user has changed. `intact` names the unchanged `settings`."""
+    """Return `state` with only the faults whose toxics are named in `intact`. The user has changed the others."""
     of_cut = {DISABLED} if state.cut is Mode.REFUSE else {f"{name}_{stream}" for name in HOLD_MS}
     if not of_cut <= intact:
         state = replace(state, cut=None)

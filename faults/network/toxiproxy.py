@@ -123,7 +123,7 @@ class ToxiproxyServer:
 
     @property
     def discard_address(self) -> Address:
-        """The address of a discard server that stands in for a dead node."""
+        """The address of a server that discards its input. Under a HOLD cut, proxies dial it for a dead node."""
         if self._discard is None:
             self._discard = TcpServer(discard_input)
         return self._discard.address
@@ -149,7 +149,7 @@ class ToxiproxyServer:
             raise ToxiproxyError(f"Toxiproxy did not create {', '.join(sorted(missing))}; see {self.log}")
 
     def begin_stop(self) -> None:
-        """Kill the process without waiting for it. `stop` completes that."""
+        """Kill Toxiproxy without waiting for its exit. Call `stop` afterwards."""
         self.is_stopped = True
         if self._process is not None:
             self._process.begin_kill()

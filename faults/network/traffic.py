@@ -30,7 +30,7 @@ class ByteCounter:
         self._due_s = 0.0
 
     def count(self, routes: Collection[Route]) -> None:
-        """Bring the totals of these routes up to date."""
+        """Update the byte counts `from_source` and `from_target` for these routes."""
         connections = {connection.inode: connection for connection in host.open_connections()}
         self._counted = {inode: counted for inode, counted in self._counted.items() if inode in connections}
         for source in {route.link.source for route in routes}:
@@ -41,7 +41,7 @@ class ByteCounter:
                 self._counted[end.inode] = received
 
     def count_if_due(self, routes: Collection[Route]) -> None:
-        """Call `count` if it is due. Its intervals grow up to `MAX_PAUSE_S`, and start over when `routes` changes."""
+        """Update the byte counts at growing intervals, up to `MAX_PAUSE_S`. New `routes` reset the interval."""
         now_s = time.monotonic()
         if routes != self._watched:
             self._watched = routes

@@ -149,7 +149,7 @@ def was_launched(pid: int) -> bool:
 
 
 class ManagedProcess:
-    """One run of a program, with all its descendants. It is alive until the last of them has exited."""
+    """A running program and all its descendant processes. It counts as alive until the last process has exited."""
 
     def __init__(self, process: Any, control: socket.socket, interceptor: SyscallInterceptor | None = None) -> None:
         self.interceptor = interceptor
@@ -212,7 +212,7 @@ class ManagedProcess:
         return host.is_exiting(self.pid) or self._signal_monitor.sent_by_this_process(self._supervisor.pid) is not None
 
     def wait_while_exiting(self) -> None:
-        """Wait until the program has exited or has survived its signal, for at most `STOP_DEADLINE_S`."""
+        """If the program is exiting or was sent a fatal signal, wait up to `STOP_DEADLINE_S` for the outcome."""
         deadline_s = stalls.awake_s() + STOP_DEADLINE_S
         while self.alive and self.is_exiting and stalls.awake_s() < deadline_s:
             self.kill_childless_wrapper()
@@ -316,7 +316,7 @@ class ManagedProcess:
         self._is_paused = True
 
     def assume_paused(self) -> None:
-        """Record the user's pause without sending SIGSTOP, which could arrive just after the user's SIGCONT."""
+        """Record that the user has paused the program. Sends no SIGSTOP, which could race with the user's SIGCONT."""
         self._is_paused_by_user = True
         self._is_paused = True
 
@@ -423,7 +423,7 @@ def _is_at_breakpoint(pid: int) -> bool:
 
 
 def _is_halted(pid: int) -> bool:
-    """Return whether a process that got SIGSTOP runs no more of its code. In disk sleep, signal each thread again."""
+    """Return whether SIGSTOP has taken effect. A process in disk sleep counts, after each thread gets SIGSTOP too."""
     state = host.state(pid)
     if state != proc.DISK_SLEEP:
         return state in proc.HALTED

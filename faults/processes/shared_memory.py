@@ -63,7 +63,7 @@ class SharedMemory:
                         self._own_segments.add(number)
 
     def claim_created_by(self, pids: Collection[int]) -> None:
-        """Note the new System V segments that these processes created. The processes may have exited."""
+        """Mark for removal the new System V segments that these processes created, even if they have exited."""
         created = {number for number, segment in _segments().items() if segment.creator in pids}
         self._own_segments |= created - self._old_segments
 

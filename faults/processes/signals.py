@@ -70,7 +70,7 @@ def interrupting() -> Iterator[None]:
 
 @contextlib.contextmanager
 def preserving_interrupt() -> Iterator[None]:
-    """Re-raise an interrupt from `interrupting`, even if the block swallowed it or its cleanup failed."""
+    """If a signal such as Ctrl-C interrupts the block, raise KeyboardInterrupt even if the block has caught it."""
     before = len(_raised)
     try:
         yield

@@ -103,7 +103,7 @@ class _Supervisor:
         return self._exit_code
 
     def _wait(self) -> None:
-        """Wait until the remaining processes have to be killed, or none remains."""
+        """Wait until the program exits or the bench requests a kill. In a graceful stop, wait for descendants too."""
         child_exited = self._child_exited
         signal.set_wakeup_fd(self._wakeup, warn_on_full_buffer=False)
         signal.signal(signal.SIGCHLD, lambda *_: None)

@@ -27,7 +27,7 @@ from faults.unpatched import time
 
 
 class Processor(NamedTuple):
-    """The machine code for one kind of processor. Its functions take a position and a target in the vDSO."""
+    """The machine code that patches the vDSO on one CPU architecture. Its functions each encode an instruction."""
 
     replacements: Mapping[str, bytes]
     """The code for each time function, which is entered with the offset in a register."""
@@ -50,7 +50,7 @@ def _arm_load_x11(position: int, target: int) -> bytes:
 
 
 def _arm_jump(position: int, target: int) -> bytes:
-    """Return a branch behind `bti c`, which a processor with branch target identification expects at a function."""
+    """Encode an arm64 jump from `position` to `target`, after the `bti c` marker that a function entry needs."""
     return _arm_words(0xD503245F, 0x14000000 | (target - position - 4) // 4)
 
 
@@ -131,7 +131,7 @@ def set_offset(process: psutil.Process, offset_s: int) -> bool:
 
 
 def _is_within_jump(position: int, jumps: Mapping[int, bytes]) -> bool:
-    """Return whether the vDSO offset `position` falls inside one of `jumps`, the instructions to write, by offset."""
+    """Return whether a thread at the vDSO offset `position` is in the middle of code that `jumps` would overwrite."""
     return any(entry < position < entry + len(jump) for entry, jump in jumps.items())
 
 

@@ -82,7 +82,7 @@ class AioErrors:
         self._redirected[request.address] = (call.thread, request.flags, original, replacement)
 
     def restore(self, call: Syscall) -> None:
-        """Undo `inject`'s edits to requests that the kernel has consumed: those of `call`'s thread, or resubmitted."""
+        """Undo `inject`'s edits to the AIO requests that this thread submitted earlier, or that `call` resubmits."""
         for address, (thread, flags, original, replacement) in list(self._redirected.items()):
             with contextlib.suppress(*UNREADABLE):
                 is_resubmitted = any(request.address == address for request in aio_requests(call))

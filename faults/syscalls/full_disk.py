@@ -66,7 +66,7 @@ class DiskSpace:
         return refuses
 
     def write_what_fits(self, call: Syscall) -> int:
-        """Write the start of a refused write on the caller's behalf. Return its length, or 0 for ENOSPC."""
+        """Perform the part of a write that still fits on the full disk. Return its length, or 0 for ENOSPC."""
         if call.name not in WRITE_CALLS:
             return 0
         try:
@@ -128,7 +128,7 @@ def _creates_file(call: Syscall, path: Path) -> bool:
 
 
 def _needs_new_blocks(call: Syscall, file: Path) -> bool:
-    """Return whether a call of `WRITING` needs space that the file does not have."""
+    """Return whether a write or `fallocate` needs disk blocks that the file does not have yet."""
     if call.name == "fallocate":
         _, mode, offset, length, *_ = call.arguments
         return not mode & FREEING_MODES and not _is_allocated(file, offset, length)

@@ -154,7 +154,7 @@ class SyscallInterceptor:
 
     @contextlib.contextmanager
     def installer(self) -> Iterator[Callable[[], None]]:
-        """Start serving and yield the function that the child must call. Start the child inside the block."""
+        """Start the handler thread, and yield the function that installs the filter. Start the child in the block."""
         self._recorder = SyncRecorder(self._sync_tracker) if self._sync_tracker else None
         self._thread.start()
         try:
@@ -238,7 +238,7 @@ class SyscallInterceptor:
         return max(0.0, min(deadlines_s) - time.monotonic()) * 1000
 
     def _breakpoint_of(self, call: Syscall) -> Breakpoint | None:
-        """Return the breakpoint at which the call must stop, or None. A call that a signal restarts keeps its own."""
+        """Return the breakpoint at which the call must stop, or None. A restarted call gets the same one again."""
         if call.thread in self._at_breakpoint:
             point, _ = self._at_breakpoint[call.thread]
             return point
@@ -273,7 +273,7 @@ class SyscallInterceptor:
             self._allow(call)
 
     def _allow(self, call: Syscall) -> None:
-        """Let the call run, unless it is in `REFUSED`. Record it first, or the next write could count as synced."""
+        """Let the call run, unless it is in `REFUSED`. A sync is recorded first, so it cannot cover a later write."""
         if self._recorder and seccomp.is_always_intercepted(call):
             self._recorder.record(call)
         try:
@@ -301,7 +301,7 @@ class SyscallInterceptor:
         return result
 
     def _filtered_datagram(self, call: Syscall) -> tuple[Callable[[], bool], int] | None:
-        """Return the filter and the length of a datagram to one of `datagram_filters`, or None for any other call."""
+        """For a datagram to a peer's UDP port, return its drop predicate and length. Return None for other calls."""
         if call.name not in ("sendto", "sendmsg") or not self._datagram_filters:
             return None
         try:
@@ -425,7 +425,7 @@ class SyscallInterceptor:
             self.hits["failed"] -= 1
 
     def _delay(self, call: Syscall, *, is_hit: bool = True) -> None:
-        """Hold the call for `extra_s`, and count it in `hits` if `is_hit`. A restarted call keeps its deadline."""
+        """Delay the call by `extra_s`, and count it as slowed if `is_hit`. A restarted call keeps its deadline."""
         if self.extra_s and is_hit:
             self.hits["slow"] += 1
         until_s = time.monotonic() + self.extra_s

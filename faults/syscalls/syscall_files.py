@@ -96,7 +96,7 @@ class SyncRecorder:
                     self._record_open(call)
 
     def record_failure(self, call: Syscall) -> bool:
-        """Discard the data of a sync that is to fail. Return False if it must succeed, and the next fail instead."""
+        """Discard the data of an fsync that is about to fail. Return False if only the next fsync can be failed."""
         self._resolve_opens()
         with self._reporting_errors():
             can_fail = [self._tracker.record_failed_sync(path, span) for path, span in synced_files(call)]
@@ -197,7 +197,7 @@ def _allows_writing(descriptor: Path) -> bool:
 
 
 def kind_and_paths(call: Syscall) -> tuple[str, list[Path]]:
-    """Return the call's kind, such as "rename", or "", and its files' real paths, or none if it changes nothing."""
+    """Classify a file syscall, as in ``("rename", [old, new])``. The paths are empty if the call changes no file."""
     if call.name == "msync":
         return "sync", [path.resolve() for path, _ in synced_files(call)[:1]]
     if call.name in DESCRIPTOR_CALL_KINDS:
