@@ -100,7 +100,7 @@ class Backlogs:
     def _find_stuck(self, backlogs: Mapping[Stream, _Backlog]) -> set[Stream]:
         """Return the streams with a full send buffer whose receiver read less than `PROGRESS_BYTES` in `PROGRESS_S`."""
         now_s = time.monotonic()
-        recent = {inode: then for inode, then in self._checkpoints.items() if now_s - then[0] < PROGRESS_S}
+        recent = {inode: point for inode, point in self._checkpoints.items() if now_s - point[0] < PROGRESS_S}
         self._checkpoints = {}
         stuck = set()
         for stream, backlog in backlogs.items():

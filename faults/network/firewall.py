@@ -257,7 +257,7 @@ class Firewall:
         returns False if any connection waits to be accepted, since it may have inherited its listener's drops.
         """
         server = self._servers[source]
-        connections: dict[tuple[Route, str], list[TcpInfo]] = defaultdict(list)
+        infos: dict[tuple[Route, str], list[TcpInfo]] = defaultdict(list)
         accepting: set[Route | None] = set()
         blocked: set[Route] = set()
         for borrowed in server.borrow_sockets():
@@ -271,14 +271,12 @@ class Firewall:
                     if dialled := self._block_dial(server, borrowed):
                         blocked.add(dialled)
                 elif end := self._held.get(borrowed.cookie) or _identify(server, borrowed):
-                    connections[end.route, end.node].append(info)
+                    infos[end.route, end.node].append(info)
                     self._filter_connection(end, hold=end.route in holding)
         if accepting - blocked:
             return False
         for route in set(holding) - blocked:
-            if _may_be_dialling(
-                server, to_source=connections[route, source], to_target=connections[route, route.link.target]
-            ):
+            if _may_be_dialling(server, to_source=infos[route, source], to_target=infos[route, route.link.target]):
                 return False
         return True
 
@@ -316,10 +314,8 @@ class Firewall:
     def _filter_connection(self, end: _ProxySocket, *, hold: bool) -> None:
         senders = self.rules.get(end.route, ())
         if end.socket.cookie not in self._held:
-            if end.node not in senders:
-                end.socket.drop_incoming(
-                    False
-                )  # A connection that opens just as a cut begins inherits from its listener.
+            if end.node not in senders:  # A connection that opens just as a cut begins inherits its listener's drops.
+                end.socket.drop_incoming(False)
             if not (senders or hold):
                 return
             self._hold(end)
@@ -346,9 +342,8 @@ class Firewall:
             return
         dropped = end.socket.dropped_packets()
         counters = end.socket.info()
-        self._count_up_to(
-            end.route, end.socket.cookie, dropped - _old_acknowledgements(end.counters_before_drops, counters)
-        )
+        old_acks = _old_acknowledgements(end.counters_before_drops, counters)
+        self._count_up_to(end.route, end.socket.cookie, dropped - old_acks)
         # Each sign alone misleads: a segment can be on its way into TCP, and ticks lag on a busy virtual machine.
         has_more = counters.segments_received > end.counters_before_drops.segments_received
         if has_more and _received_s(end.socket) > end.dropping_since_s + TICK_S:
