@@ -80,7 +80,7 @@ class DiskSpace:
 
     def _fitting_bytes(self, call: Syscall) -> int:
         """Return how many bytes of a write still succeed on the full disk, as a short write."""
-        file = call.descriptor_path(call.arguments[0])
+        file = call.file
         offset, length = _write_position(call, file)
         size = file.stat().st_size
         end = offset
@@ -101,11 +101,7 @@ class DiskSpace:
     def _needs_space(self, call: Syscall) -> bool:
         if call.name in WRITING:
             file = call.descriptor_path(call.arguments[WRITING[call.name]])
-            return (
-                self._is_on_disk(file.readlink())
-                and stat.S_ISREG(file.stat().st_mode)
-                and _needs_new_blocks(call, file)
-            )
+            return self._is_on_disk(file.readlink()) and stat.S_ISREG(file.stat().st_mode) and _allocates(call, file)
         if PATH_CALL_KINDS.get(call.name) not in ("create", "link", "mkdir"):
             return False
         path = Path(os.path.realpath(call.named_paths()[-1]))
@@ -127,7 +123,7 @@ def _creates_file(call: Syscall, path: Path) -> bool:
     return bool(flags & os.O_CREAT) and not path.exists()
 
 
-def _needs_new_blocks(call: Syscall, file: Path) -> bool:
+def _allocates(call: Syscall, file: Path) -> bool:
     """Return whether a write or `fallocate` needs disk blocks that the file does not have yet."""
     if call.name == "fallocate":
         _, mode, offset, length, *_ = call.arguments

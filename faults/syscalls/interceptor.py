@@ -140,7 +140,7 @@ class SyscallInterceptor:
         self._dial = dict(dial)
         relays = {dial[address] for address in self._datagram_filters if address in dial}
         self._datagram_dial = {address: link for address, link in dial.items() if link in relays}
-        self._sync_tracker = synced
+        self._tracker = synced
         self._data = synced.folder.resolve() if synced else None
         self._aio_errors = AioErrors()
         self._recorder: SyncRecorder | None = None
@@ -155,7 +155,7 @@ class SyscallInterceptor:
     @contextlib.contextmanager
     def installer(self) -> Iterator[Callable[[], None]]:
         """Start the handler thread, and yield the function that installs the filter. Start the child in the block."""
-        self._recorder = SyncRecorder(self._sync_tracker) if self._sync_tracker else None
+        self._recorder = SyncRecorder(self._tracker) if self._tracker else None
         self._thread.start()
         try:
             code = seccomp.build_filter(allocations=self.space is not None, datagrams=bool(self._datagram_filters))
@@ -287,17 +287,15 @@ class SyscallInterceptor:
 
     def _open_if_synchronous(self, call: Syscall) -> int | None:
         """If the call opens an O_SYNC or O_DSYNC data file, open it for the caller and return the result, else None."""
-        if not self._sync_tracker or not self._data:
+        if not self._tracker or not self._data:
             return None
         if synchronous.is_synchronous_duplication(call, self._data):
-            self._sync_tracker.untracked["a duplicated O_SYNC descriptor"] = "writes to it are not delayed or failed"
+            self._tracker.untracked["a duplicated O_SYNC descriptor"] = "writes to it are not delayed or failed"
         if not synchronous.is_synchronous_open(call, self._data):
             return None
         result = synchronous.open_for_caller(call)
         if result is None:
-            self._sync_tracker.untracked["an O_SYNC file that the bench cannot open"] = (
-                "writes are not delayed or failed"
-            )
+            self._tracker.untracked["an O_SYNC file that the bench cannot open"] = "writes are not delayed or failed"
         return result
 
     def _filtered_datagram(self, call: Syscall) -> tuple[Callable[[], bool], int] | None:

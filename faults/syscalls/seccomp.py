@@ -241,6 +241,11 @@ class Syscall(NamedTuple):
 
     # The caller's files and memory. Reading them can raise one of `UNREADABLE`.
 
+    @property
+    def file(self) -> Path:
+        """The /proc/PID/fd path of the first argument, for a call such as `write` that begins with a descriptor."""
+        return self.descriptor_path(self.arguments[0])
+
     def descriptor_path(self, descriptor: int) -> Path:
         """Return the /proc/PID/fd path of the calling process's `descriptor`."""
         return Path(f"/proc/{self.thread}/fd/{descriptor & INT_MASK}")

@@ -20,16 +20,14 @@ from faults.syscalls.syscall_files import kind_and_paths, position_and_flags
 def is_synchronous_write(call: Syscall, data: Path) -> bool:
     """Return whether the syscall is a synchronous write, as with O_DSYNC, to a file under `data`. Raises OSError."""
     flags = call.arguments[5] if call.name == "pwritev2" else 0
-    return call.name in seccomp.WRITE_CALLS and _waits_for_disk(
-        call.descriptor_path(call.arguments[0]), flags, O_DSYNC, data
-    )
+    return call.name in seccomp.WRITE_CALLS and _waits_for_disk(call.file, flags, O_DSYNC, data)
 
 
 def is_synchronous_duplication(call: Syscall, data: Path) -> bool:
     """Return whether the call duplicates the descriptor of an O_DSYNC file under `data`. Raises OSError."""
     is_fcntl_dup = call.name == "fcntl" and call.arguments[1] in (fcntl.F_DUPFD, fcntl.F_DUPFD_CLOEXEC)
     duplicates = is_fcntl_dup or call.name in seccomp.DUP_CALLS
-    return duplicates and _waits_for_disk(call.descriptor_path(call.arguments[0]), 0, O_DSYNC, data)
+    return duplicates and _waits_for_disk(call.file, 0, O_DSYNC, data)
 
 
 def disk_requests(call: Syscall, data: Path) -> list[AioRequest]:

@@ -86,8 +86,7 @@ class SyncRecorder:
             elif call.name in ("sync", "syncfs"):
                 self._tracker.record_sync_all()
             elif call.name in BYPASSES and _bypasses_sync(call):
-                path = call.descriptor_path(call.arguments[0])
-                self._tracker.record_bypass(path, BYPASSES[call.name], is_durable=call.name == "pwritev2")
+                self._tracker.record_bypass(call.file, BYPASSES[call.name], is_durable=call.name == "pwritev2")
             elif call.name == "io_submit":
                 self._record_aio(call)
             else:
@@ -140,7 +139,7 @@ class SyncRecorder:
         else:  # An open with O_TRUNC
             size = 0
         if call.name in DESCRIPTOR_CALL_KINDS:
-            path = call.descriptor_path(call.arguments[0])
+            path = call.file
             may_write = _allows_writing(path)
         else:
             may_write = os.access(path, os.W_OK)
@@ -184,12 +183,12 @@ class SyncRecorder:
 
 def _bypasses_sync(call: Syscall) -> bool:
     """Return whether this syscall, one of `BYPASSES`, lets written data reach the disk without an fsync."""
-    descriptor, second, third, fourth, *_ = call.arguments
+    _, second, third, fourth, *_ = call.arguments
     if call.name == "sync_file_range":
         return not fourth & INT_MASK & ~ALL_SYNC_FILE_RANGE_FLAGS and second + third < 1 << 63
     if call.name == "fcntl" and not third & os.O_DIRECT:
         return False
-    return _allows_writing(call.descriptor_path(descriptor))
+    return _allows_writing(call.file)
 
 
 def _allows_writing(descriptor: Path) -> bool:
@@ -201,7 +200,7 @@ def kind_and_paths(call: Syscall) -> tuple[str, list[Path]]:
     if call.name == "msync":
         return "sync", [path.resolve() for path, _ in synced_files(call)[:1]]
     if call.name in DESCRIPTOR_CALL_KINDS:
-        return DESCRIPTOR_CALL_KINDS[call.name], [call.descriptor_path(call.arguments[0]).readlink()]
+        return DESCRIPTOR_CALL_KINDS[call.name], [call.file.readlink()]
     if call.name in PATH_CALL_KINDS:
         return _kind_and_named_paths(call)
     return "", []
@@ -235,7 +234,7 @@ def position_and_flags(descriptor: Path) -> tuple[int, int]:
 def synced_files(call: Syscall) -> list[tuple[Path, range]]:
     """Return a path to each file of an fsync, fdatasync or msync, with the bytes that it covers. Raises OSError."""
     if call.name != "msync":
-        return [(call.descriptor_path(call.arguments[0]), WHOLE_FILE)]
+        return [(call.file, WHOLE_FILE)]
     begin, length, *_ = call.arguments
     if begin % mmap.PAGESIZE:  # The kernel rejects the call.
         return []
