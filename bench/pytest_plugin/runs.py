@@ -14,7 +14,6 @@ import pytest
 
 from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.core.body import ClusterSize
-from bench.core.capabilities import CAPABILITIES
 from bench.core.case import PROFILES, Settings, TimeoutScale
 from bench.core.errors import UnsupportedError
 from bench.core.evidence import Evidence
@@ -33,6 +32,7 @@ from bench.scenarios.known_bugs import BUGS
 from bench.systems import forkserver
 from bench.systems.config.threads import mute_drivers
 from bench.systems.spec import SystemSpec
+from bench.workloads import check_needs
 from faults.arguments import convert
 from faults.errors import UserError, printable, require_known
 from faults.install.download import find_server
@@ -182,7 +182,8 @@ class ClusterRun:
         with as_test_outcome():
             for marker in item.iter_markers("cluster"):
                 needs = _as_list(marker.kwargs.get("needs", ()))
-                self.cluster.backend.state.require(*(require_known("capability", need, CAPABILITIES) for need in needs))
+                check_needs(item.name, needs)
+                self.cluster.backend.state.require(*needs)
 
     @existing_folder()
     def after_test(self, item: pytest.Item, error: BaseException | None) -> None:

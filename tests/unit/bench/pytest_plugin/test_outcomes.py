@@ -10,6 +10,7 @@ from tests.unit.bench.pytest_plugin.sessions import run
     [
         ("cluster(5)", "assert len(cluster.nodes) == 5", "passed", ""),
         ("cluster()", "assert cluster.nodes == ()", "failed", "E *assert ('n1'"),
+        ("cluster(needs=['cas'])", "pass", "passed", ""),
         ("cluster(needs=['prometheus'])", "pass", "skipped", "needs wall-clock time"),
         ("cluster()", "cluster.begin(ClockJump('n1', 60))", "skipped", "no wall clock"),
         ("cluster(system='etcd')", "pass", "skipped", "only the bundled node"),
