@@ -80,15 +80,15 @@ def converts_method_arguments(cls: type[T]) -> type[T]:
     return cls
 
 
-def convert_fields(instance: Any) -> None:
-    """Convert a struct's or dataclass's fields to their annotated types in place, or raise UserError for a mismatch."""
+def convert_fields(instance: Any, owner: str = "") -> None:
+    """Convert a struct's or dataclass's fields in place, as `convert` does. `owner` defaults to the class name."""
     cls: type = type(instance)
     defaults = _field_defaults(cls)
     for name, converter in _field_converters(cls).items():
         value = getattr(instance, name)
         if value is defaults[name]:  # Most fields of most requests and results.
             continue
-        converted = _apply(converter, value, name, cls.__name__)
+        converted = _apply(converter, value, name, owner or cls.__name__)
         if converted is value:
             continue
         if isinstance(instance, msgspec.Struct):

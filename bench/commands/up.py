@@ -36,7 +36,7 @@ from bench.control.client import send_command
 from bench.control.command_log import ExternalCommands, record_last_state
 from bench.control.lifecycle import FIRST_WRITE_KEY, SIGNALS, StopRequests, setup_problems, start_detached
 from bench.control.registry import name_suffix
-from bench.core.case import Settings, format_duration
+from bench.core.case import format_duration
 from bench.report.console import cluster_table, console, print_last, print_lines, write_report
 from bench.report.terminal import interactive_result, storage_summary
 from bench.runs import interactive, store
@@ -157,24 +157,21 @@ def up_command(
     if seeded_bug and (reason := system.definition.why_unsupported("seeded_bugs")):
         raise click.UsageError(f"--seeded-bug is for the bundled node: {reason}")
     settings = settings_from_environment(system.definition, profile)
-    needs = ("full_disk",) if full_disk else ()
-    required = Requirements(name=f"up-{name}", nodes=nodes, spare=spare, needs=needs, settings=settings or Settings())
+    required = Requirements(
+        name=f"up-{name}",
+        spare=spare,
+        needs=("full_disk",) if full_disk else (),
+        settings=settings,
+        profile=None if settings else profile,
+        seeded_bug=seeded_bug,
+        timeout_scale=timeout_scale,
+    )
     if detach:
         _detach(name, system)
         return
     fetch_s = _prepare(system)
     with registry.reserved(name), _listen(listen) if listen else contextlib.nullcontext() as listener:
-        timeouts = None if settings else profile
-        spec = spec_of(
-            required,
-            RunKind.UP,
-            system=system,
-            nodes=nodes,
-            profile=timeouts,
-            seeded_bug=seeded_bug,
-            timeout_scale=timeout_scale,
-            disk=disk,
-        )
+        spec = spec_of(required, RunKind.UP, system=system, nodes=nodes, disk=disk)
         _run(spec, runs, UpOptions(name, detached, alerts_faster if prometheus else None, listener, fetch_s))
 
 

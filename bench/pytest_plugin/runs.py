@@ -6,19 +6,17 @@ import sys
 import warnings
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
+from dataclasses import fields, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Self
 
 import pytest
 
 from bench.checkers.fault_coverage import REAL_PARTITIONS
-from bench.core.body import ClusterSize
-from bench.core.case import PROFILES, Settings, TimeoutScale
+from bench.core.case import PROFILES
 from bench.core.errors import UnsupportedError
 from bench.core.evidence import Evidence
-from bench.core.verdict import Check, CheckResult, Verdict, by_precedence, combined, count_waivers, first_violation
-from bench.core.violation import Precondition
+from bench.core.verdict import CheckResult, Verdict, by_precedence, combined, count_waivers, first_violation
 from bench.pytest_plugin import reporting
 from bench.pytest_plugin.options import NO_SEEDED_BUG, OPTIONS
 from bench.pytest_plugin.time_limits import TIME_LIMITS
@@ -45,6 +43,7 @@ if TYPE_CHECKING:
 
 STDERR = 2
 MARKER = "the cluster marker"
+MARKER_DEFAULTS = {field.name: field.default for field in fields(Requirements) if field.name != "name"}
 PER_TEST = ("needs", "skip_inconclusive")
 """The arguments of the marker that may differ between the tests of a shared cluster."""
 
@@ -73,55 +72,29 @@ def marker_arguments(node: pytest.Item | pytest.Module, /, *nodes: int, **overri
 
 
 def spec_of_marker(
-    owner: pytest.Item | pytest.Module,
-    *,
-    system: str | Path,
-    seed: int,
-    workload: str | None = None,
-    nodes: int = 3,
-    spare: int = 0,
-    start: bool = True,
-    checks: Sequence[Check] | None = None,
-    needs: Sequence[str] = (),
-    settings: Settings | None = None,
-    profile: str = "low-latency",
-    timeout_scale: float | None = None,
-    seeded_bug: str | None = None,
-    precondition: Precondition | None = None,
-    **unknown: object,
+    owner: pytest.Item | pytest.Module, *, system: str | Path, workload: str | None = None, **arguments: Any
 ) -> RunSpec:
     """Build a `RunSpec` from the `cluster` marker and pytest's options, and install the system.
 
     Raises UserError for an invalid argument, and UnsupportedError if the test must be skipped.
     """
-    if unknown:
-        raise UserError(f"the cluster marker has no argument {', '.join(unknown)}; see: pytest --markers")
+    if unknown := [name for name in arguments if name not in MARKER_DEFAULTS]:
+        raise UserError(f"{MARKER} has no argument {', '.join(unknown)}; see: pytest --markers")
     options = owner.config.stash[OPTIONS]
-    seeded_bug = chosen_seeded_bug(owner.config, seeded_bug)
     chosen = chosen_system(owner.config, system)
-    required = Requirements(
-        name=owner.name,
-        nodes=convert(nodes, ClusterSize, "nodes", MARKER),
-        spare=spare,
-        start=start,
-        checks=tuple(convert(checks or (), Sequence[Check], "checks", MARKER)),
-        needs=tuple(_as_list(needs)),
-        settings=settings or Settings(),
-    )
+    marked = Requirements(name=owner.name, **arguments)
     backend = options.backend or "live"
     fetch(owner.config, chosen, backend)
-    spec = spec_of(
-        required,
-        RunKind.TEST,
-        backend=backend,
-        system=chosen.with_workload(workload),
-        seed=convert(seed, int, "seed", MARKER),
-        profile=require_known("profile", options.profile or profile, PROFILES),
-        seeded_bug=require_known("seeded bug", seeded_bug, BUGS) if seeded_bug else seeded_bug,
-        timeout_scale=options.timeout_scale or convert(timeout_scale, TimeoutScale | None, "timeout_scale", MARKER),
-        command=reporting.replay_command(owner, seed),
+    required = replace(
+        marked,
+        profile=require_known("profile", options.profile or str(marked.profile), PROFILES),
+        seeded_bug=chosen_seeded_bug(owner.config, marked.seeded_bug),
+        timeout_scale=options.timeout_scale or marked.timeout_scale,
     )
-    return replace(spec, precondition=convert(precondition, Precondition | None, "precondition", MARKER))
+    if required.seeded_bug:
+        require_known("seeded bug", required.seeded_bug, BUGS)
+    command = reporting.replay_command(owner, required.seed)
+    return spec_of(required, RunKind.TEST, backend=backend, system=chosen.with_workload(workload), command=command)
 
 
 class ClusterRun:
@@ -181,7 +154,7 @@ class ClusterRun:
             self._stage = "in test"
         with as_test_outcome():
             for marker in item.iter_markers("cluster"):
-                needs = _as_list(marker.kwargs.get("needs", ()))
+                needs = convert(marker.kwargs.get("needs", ()), Sequence[str], "needs", MARKER)
                 check_needs(item.name, needs)
                 self.cluster.backend.state.require(*needs)
 
@@ -264,7 +237,7 @@ class SharedClusterRun(ClusterRun):
         super().__init__(owner, **marker)
         if self._spec.precondition:
             raise UserError("shared_cluster cannot check a precondition: its run covers many tests; use `cluster`")
-        self._marker = {**(spec_of_marker.__kwdefaults__ or {}), **marker}
+        self._marker = MARKER_DEFAULTS | marker
         self._test_began_s = 0.0
         self._reported: list[CheckResult] = []
         """The failures and warnings of the earlier tests."""
@@ -381,10 +354,6 @@ def require_chosen_system(config: pytest.Config, system: SystemSpec) -> None:
             f"the test is for {system}, but --cluster-system is {chosen}; "
             "leave the option out, or change the system that the test names"
         )
-
-
-def _as_list(needs: Sequence[str]) -> list[str]:
-    return list(convert(needs, Sequence[str], "needs", MARKER))
 
 
 @existing_folder()

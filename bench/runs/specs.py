@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal, Protocol
@@ -17,7 +17,7 @@ from bench.cluster.nemesis import Nemesis
 from bench.cluster.round_engine.modifiers import MODIFIERS
 from bench.cluster.round_engine.runner import RoundRunner
 from bench.core.body import ClusterSize, NodeNames
-from bench.core.case import Case, LoadSize, Plan, Rounds, Settings
+from bench.core.case import Case, LoadSize, Plan, Rounds, Settings, TimeoutScale
 from bench.core.evidence import Evidence
 from bench.core.schedule import Admin, Schedule
 from bench.core.steps import Steps, Wait
@@ -57,23 +57,26 @@ Announce = Callable[[Path, Evidence, CheckResult], None]
 
 @dataclass(frozen=True, kw_only=True)
 class Requirements:
-    """The cluster and the checks that a pytest test or a command requires. Raises UserError for an invalid field."""
+    """The cluster and checks that a test or command requires. Raises UserError for an invalid field.
+
+    All fields but `name` are arguments of pytest's `cluster` marker, which docs/guides/pytest.md describes.
+    """
 
     name: str
-    nodes: ClusterSize
+    nodes: ClusterSize = 3
     spare: Annotated[int, Meta(ge=0)] = 0
-    """Number of extra nodes that run outside the cluster until they join."""
     start: bool = True
-    """False if the test starts the nodes itself, so that a fault can come first."""
-    checks: tuple[Check, ...] = ()
-    """Checks besides those of every run."""
+    checks: Sequence[Check] | None = None
     needs: tuple[str, ...] = ()
-    """Required capabilities (`bench.core.capabilities`). The run is SKIPPED if one is missing."""
-    settings: Settings = field(default_factory=Settings)
-    """Node and client settings. By default, timeouts come from the profile."""
+    settings: Settings | None = None
+    profile: str | None = "low-latency"
+    timeout_scale: TimeoutScale | None = None
+    seed: int = 0
+    seeded_bug: str | None = None
+    precondition: Precondition | None = None
 
     def __post_init__(self) -> None:
-        convert_fields(self)
+        convert_fields(self, "the cluster")
         check_needs(self.name, self.needs)
 
 
@@ -126,27 +129,25 @@ def spec_of(
     backend: str = "live",
     system: SystemSpec = DEFAULT_SYSTEM,
     nodes: int | None = None,
-    profile: str | None = "low-latency",
-    seed: int = 0,
-    seeded_bug: str | None = None,
-    timeout_scale: float | None = None,
     disk: DiskModel | None = None,
     command: str | None = None,
 ) -> RunSpec:
     """Return the `RunSpec` of a test or command on `system`. Raises UserError for an invalid config or setting.
 
-    `nodes`, `timeout_scale` and `disk` override what is `required`. `command` is the pytest call that repeats the run.
+    `nodes` overrides even the system config's size. `command` is the pytest call that repeats the run.
     """
     definition = system.definition
-    settings = definition.effective_settings(required.settings, profile=profile, timeout_scale=timeout_scale, disk=disk)
+    settings = definition.effective_settings(
+        required.settings or Settings(), profile=required.profile, timeout_scale=required.timeout_scale, disk=disk
+    )
     names = NodeNames.numbered(nodes or len(definition.roles) or max(required.nodes, definition.nodes), required.spare)
     plan = Plan(
         nodes=names.nodes,
         members=names.members,
         settings=settings,
-        seed=seed,
+        seed=required.seed,
         system=str(system),
-        seeded_bug=seeded_bug,
+        seeded_bug=required.seeded_bug,
     )
     manifest = Manifest(
         kind=kind,
@@ -154,15 +155,16 @@ def spec_of(
         command=command,
         backend=backend,
         plan=plan,
-        profile=profile,
-        timeout_scale=timeout_scale,
+        profile=required.profile,
+        timeout_scale=required.timeout_scale,
     )
-    workload = checking.workload_of(required.checks, definition)
-    spec = _new_spec(manifest, definition, required.checks, workload)
-    wanted = checking.checks_of_run(required.checks, Visibility.TRACES, workload)
+    own_checks = required.checks or ()
+    workload = checking.workload_of(own_checks, definition)
+    spec = _new_spec(manifest, definition, own_checks, workload)
+    wanted = checking.checks_of_run(own_checks, Visibility.TRACES, workload)
     dropped = [checking.name_of(check) for check in wanted if check not in spec.checks]
     skipped = tuple(CheckResult(name, Verdict.SKIPPED, str(definition.why_unsupported("traces"))) for name in dropped)
-    spec = replace(spec, start="ready" if required.start else "deferred")
+    spec = replace(spec, start="ready" if required.start else "deferred", precondition=required.precondition)
     return replace(spec, needs=required.needs, skipped=skipped, limit_s=LIMIT_S * settings.wait_factor)
 
 

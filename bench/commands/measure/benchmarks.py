@@ -122,7 +122,7 @@ def sample_interleaved(
 @contextmanager
 def _new_cluster(system: SystemSpec, profile: str) -> Iterator[LiveCluster]:
     """Start a cluster whose run is neither checked nor kept."""
-    spec = spec_of(Requirements(name="measure", nodes=3), RunKind.MEASURE, system=system, profile=profile)
+    spec = spec_of(Requirements(name="measure", profile=profile), RunKind.MEASURE, system=system)
     spec = replace(spec, has_recovery_phase=False, max_checked_bytes=0)
     require_local_disk(Path(tempfile.gettempdir()), "TMPDIR", example="/var/tmp")
     with tempfile.TemporaryDirectory(prefix="bench-") as folder, open_run(spec, Path(folder)) as session:

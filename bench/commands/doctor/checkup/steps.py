@@ -34,7 +34,7 @@ from faults.errors import UserError
 from faults.kinds import DiskLoss, Kill
 from faults.phrases import counted, listed
 
-REQUIRED = Requirements(name="doctor", nodes=3)
+RUN_NAME = "doctor"
 LOAD_WRITES = 30
 """The writes that the checkup's workload must complete: enough to send each kind of request several times."""
 MAX_LOG_CHARS = 200
@@ -77,7 +77,7 @@ def check_up(
     `on_progress` gets a phrase for the step that is under way, and `on_result` the result of each step. The run is
     stored under `runs`. Raises UserError if the cluster cannot be created.
     """
-    spec = spec_of(REQUIRED, RunKind.CHECKUP, system=system, timeout_scale=timeout_scale)
+    spec = spec_of(Requirements(name=RUN_NAME, timeout_scale=timeout_scale), RunKind.CHECKUP, system=system)
     # The steps start the nodes one stage at a time, and run the recovery phase themselves.
     spec = replace(spec, start="manual", has_recovery_phase=False)
     failure = None
@@ -108,7 +108,7 @@ def _reproduce(case: Case, found: CheckResult, runs: Path) -> Replay:
     Stores the case in the last attempt's folder, with the violation and its reproduction rate.
     """
     wanted = stored_violation(found, Coverage())
-    run_once = partial(run_case, case, runs=runs, backend="live", name=REQUIRED.name)
+    run_once = partial(run_case, case, runs=runs, backend="live", name=RUN_NAME)
     attempts = list(retry(run_once, REPLAY_ATTEMPTS, until=lambda run: find_in(run, wanted)))
     last = attempts[-1]
     reproduced = find_in(last, wanted)

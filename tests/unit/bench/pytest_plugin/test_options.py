@@ -9,7 +9,7 @@ import pytest
 from bench.core.case import Settings
 from bench.pytest_plugin.options import read
 from bench.pytest_plugin.plugin import HELP, MARKER
-from bench.pytest_plugin.runs import spec_of_marker
+from bench.pytest_plugin.runs import MARKER_DEFAULTS, spec_of_marker
 from bench.runs import store
 from bench.runs.manifest import Manifest
 from tests.docs import PAGES
@@ -141,7 +141,7 @@ def test_a_bad_option_is_a_usage_error(pytester: pytest.Pytester, option: str, m
 
 def test_the_guide_lists_every_option_and_every_argument_of_the_marker() -> None:
     rows = set(re.findall(r"^\| `([\w-]+)` \|", PAGES["docs/guides/pytest.md"], re.MULTILINE))
-    arguments = {"skip_inconclusive", *inspect.getfullargspec(spec_of_marker).kwonlyargs}
+    arguments = {"skip_inconclusive", *MARKER_DEFAULTS, *inspect.getfullargspec(spec_of_marker).kwonlyargs}
     assert {f"--cluster-{name.replace('_', '-')}" for name in HELP} <= rows
     assert arguments <= rows
     assert arguments == set(re.findall(r"(\w+)=", MARKER))

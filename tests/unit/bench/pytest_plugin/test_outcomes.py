@@ -77,7 +77,7 @@ def test_a_missing_program_is_an_error(pytester: pytest.Pytester, monkeypatch: p
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        ("0", "invalid nodes for the cluster marker: 0*"),
+        ("0", "invalid nodes for the cluster: 0*"),
         ("'three'", "*nodes*"),
         ("3, 'konsul', 'register'", "*takes only nodes and system by position*"),
         ("spare=-1", "*spare*"),

@@ -31,8 +31,8 @@ def test_a_profile_changes_the_deadline_only_of_a_system_whose_timeouts_it_sets(
     field: str, deadlines_s: list[float], tmp_path: Path
 ) -> None:
     system = system_with(field, tmp_path)
-    required = Requirements(name="test", nodes=3)
-    specs = [spec_of(required, RunKind.TEST, system=SystemSpec.parse(system), profile=profile) for profile in PROFILES]
+    requirements = [Requirements(name="test", profile=profile) for profile in PROFILES]
+    specs = [spec_of(required, RunKind.TEST, system=SystemSpec.parse(system)) for required in requirements]
     assert [spec.manifest.plan.settings.deadline_s for spec in specs] == deadlines_s
 
 
@@ -50,8 +50,9 @@ def test_a_run_stores_only_the_node_settings_that_its_system_follows(tmp_path: P
 
 
 def test_requirements_give_the_cluster_plan() -> None:
-    required = Requirements(name="test", nodes=3, spare=1, settings=Settings(node=NodeSettings(trailing_logs=1)))
-    plan = spec_of(required, RunKind.TEST, profile="tight", seed=7).manifest.plan
+    settings = Settings(node=NodeSettings(trailing_logs=1))
+    required = Requirements(name="test", nodes=3, spare=1, settings=settings, profile="tight", seed=7)
+    plan = spec_of(required, RunKind.TEST).manifest.plan
     assert plan.nodes == ("n1", "n2", "n3", "n4")
     assert plan.members == ("n1", "n2", "n3")
     assert plan.seed == 7
@@ -62,8 +63,8 @@ def test_requirements_give_the_cluster_plan() -> None:
 
 def test_timeouts_in_the_settings_replace_those_of_the_profile() -> None:
     settings = Settings(node=NodeSettings(election_timeout_s=2))
-    required = Requirements(name="slow", nodes=3, settings=settings)
-    assert spec_of(required, RunKind.TEST, profile="tight").manifest.plan.settings == settings
+    required = Requirements(name="slow", nodes=3, settings=settings, profile="tight")
+    assert spec_of(required, RunKind.TEST).manifest.plan.settings == settings
 
 
 @pytest.mark.parametrize(
