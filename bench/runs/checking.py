@@ -26,7 +26,7 @@ from bench.core.user_code.timeouts import Limit, TimeLimitError, time_limit, tim
 from bench.core.user_code.tracebacks import line_of, user_traceback
 from bench.core.verdict import Check, CheckResult, Verdict, Visibility, by_precedence, combined
 from bench.core.workload import Workload
-from bench.runs.check_table import BUILT_IN_CHECKS, OF_WORKLOADS, AnyCheck, CheckScope, table
+from bench.runs.check_table import BUILT_IN_CHECKS, OF_WORKLOADS, SKIP_NOTICES, TRACE_CHECKS, AnyCheck, table
 from bench.runs.manifest import RunKind
 from bench.runs.store import CheckResults, RunState, StoredRun
 from bench.workloads import WORKLOADS, Provider, default_workload, supported_workloads
@@ -57,34 +57,28 @@ NEED_RECOVERY = (*WORKLOADS["eventual"].final_checks, no_message_is_lost)
 RunCheck = Callable[[AnyCheck, Evidence], list[CheckResult]]
 
 
-def checks_of_run(own: Iterable[Check], visibility: Visibility, workload: Workload | None) -> tuple[AnyCheck, ...]:
+def checks_of_run(own: Sequence[Check], visibility: Visibility, workload: Workload | None) -> tuple[AnyCheck, ...]:
     """Return the checks to run, in reporting order: the standard ones, the workload's, and the test's `own`.
 
     Every fault must take effect, unless `own` has the weaker `some_fault_hit`. Black-box runs omit trace checks.
     """
-    own = tuple(own)
-    rows = table(workload.all_checks if workload else (), own)
-    checks = list(dict.fromkeys(row.check for row in rows if row.use is CheckScope.EVERY_RUN))
+    checks = list(dict.fromkeys(table(workload.all_checks if workload else (), own)))
     if some_fault_hit in own and faults_hit not in own:
         checks.remove(faults_hit)
     if visibility is Visibility.BLACK_BOX:
-        return tuple(check for check in checks if not needs_traces(check))
+        return tuple(check for check in checks if check not in TRACE_CHECKS)
     return tuple(checks)
 
 
-def needs_traces(check: AnyCheck) -> bool:
-    """Return whether this is a built-in check that reads the nodes' traces."""
-    return _visibility_of(check) is Visibility.TRACES
-
-
 def _visibility_of(check: AnyCheck) -> Visibility | None:
-    row = BUILT_IN_CHECKS.get(name_of(check))
-    return row.visibility if row else None
+    if is_user_check(check):
+        return None
+    return Visibility.TRACES if check in TRACE_CHECKS else Visibility.BLACK_BOX
 
 
 def workload_of(own: Collection[Check], system: Provider) -> Workload | None:
     """Return the system's default workload, or None if it supports none and `own` has a user-defined check."""
-    has_user_check = any(name_of(check).startswith(USER_PREFIX) for check in own)
+    has_user_check = any(map(is_user_check, own))
     return None if has_user_check and not supported_workloads(system) else default_workload(system)
 
 
@@ -100,12 +94,11 @@ def check_all(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck | No
     without_data = [NO_DATA] if is_without_data(evidence) else []
     if without_data:
         checks = tuple(check for check in checks if check not in CHECKS_OF_DATA)
-    skipped = [row.check for row in BUILT_IN_CHECKS.values() if row.use is CheckScope.LISTS_SKIPPED]
     results = [
         *_results_of(checks, evidence, run),
         *_other_workloads(evidence, checks),
         *without_data,
-        *_results_of(skipped, evidence, run),
+        *_results_of(SKIP_NOTICES, evidence, run),
     ]
     noted = [with_notes(result, evidence) for result in results]
     linked = [unless_client_error(result, evidence) for result in with_secondary_outage(noted, evidence)]
@@ -133,7 +126,7 @@ def check_last_test(checks: Iterable[AnyCheck], evidence: Evidence, since_s: flo
 
 def violations_so_far(checks: Iterable[AnyCheck], evidence: Evidence, since_s: float) -> list[CheckResult]:
     """Return an unfinished run's violations, the worst first, or [] if the part after `since_s` looks correct."""
-    checks = [check for check in checks if not needs_traces(check) and check not in NEED_RECOVERY]
+    checks = [check for check in checks if check not in TRACE_CHECKS and check not in NEED_RECOVERY]
     try:
         if not _is_suspicious_since(checks, evidence, since_s):
             return []
@@ -184,7 +177,7 @@ def _despite_other_clients(violation: CheckResult, check: AnyCheck, evidence: Ev
         check_again = partial(workload.despite_other_clients, lambda part: run(check, part)[0], evidence)
         writes = UnrecordedWrites(evidence, knows_all_calls=not workload.request_types)
         result = unless_explained(violation, evidence, writes, check_again)
-    elif name_of(check).startswith(USER_PREFIX) and (violation.operations or violation.check == OWN_CHECK):
+    elif is_user_check(check) and (violation.operations or violation.check == OWN_CHECK):
         result = unless_explained(violation, evidence, UnrecordedWrites(evidence, knows_all_calls=True), lambda _: None)
     else:
         return with_advice_on_requests(violation, evidence)
@@ -197,14 +190,17 @@ def name_of(check: AnyCheck) -> str:
     That is the function's name. A user's check gets the prefix "own:", so that it cannot shadow a built-in one.
     """
     name = getattr(check, "__name__", type(check).__name__)
-    is_built_in = name in BUILT_IN_CHECKS and BUILT_IN_CHECKS[name].check is check
-    return name if is_built_in else f"{USER_PREFIX}{name}"
+    return name if BUILT_IN_CHECKS.get(name) is check else f"{USER_PREFIX}{name}"
+
+
+def is_user_check(check: AnyCheck) -> bool:
+    return name_of(check).startswith(USER_PREFIX)
 
 
 def find(name: str, own: Iterable[AnyCheck] = ()) -> AnyCheck | None:
     """Return the check with this stored name: a built-in one, the first of the user's `own`, or None."""
     if name in BUILT_IN_CHECKS:
-        return BUILT_IN_CHECKS[name].check
+        return BUILT_IN_CHECKS[name]
     return next((check for check in own if name_of(check) == name), None)
 
 
@@ -245,11 +241,10 @@ def run_unguarded(check: AnyCheck, evidence: Evidence) -> list[CheckResult]:
     result = check(evidence)
     if isinstance(result, CheckResult):
         return [result]
-    name = name_of(check)
-    if name in BUILT_IN_CHECKS:
+    if not is_user_check(check):
         return result
     reason = f"the check returned {result!r}, which is not a CheckResult"
-    return [CheckResult(name.removeprefix(USER_PREFIX), Verdict.ERROR, reason, rule=CRASHED)]
+    return [CheckResult(name_of(check).removeprefix(USER_PREFIX), Verdict.ERROR, reason, rule=CRASHED)]
 
 
 @dataclass(frozen=True)

@@ -326,7 +326,7 @@ class Session:
             return checking.violations_among(checking.check_all(spec.checks, self.evidence_so_far()))
         checks = spec.checks
         if not (spec.case and isinstance(spec.case.body, Rounds)):  # A test's own check may need the whole run.
-            checks = tuple(check for check in checks if not checking.name_of(check).startswith(checking.USER_PREFIX))
+            checks = tuple(check for check in checks if not checking.is_user_check(check))
         return checking.violations_so_far(checks, evidence, since_s)
 
     def _stops_run(self, certain: Sequence[CheckResult]) -> bool:

@@ -13,8 +13,8 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Join, Leave, Operation, Outcome, Request, Response
 from bench.core.timeline import Exited, Record, Started, Status
 from bench.core.verdict import Verdict, combined
-from bench.runs.check_table import BUILT_IN_CHECKS
-from bench.runs.checking import check_all, needs_traces
+from bench.runs.check_table import TRACE_CHECKS
+from bench.runs.checking import check_all
 from bench.systems.bundled.konsul import KonsulDefinition
 from bench.systems.config.schema import GUARANTEES
 from bench.systems.spec import SystemSpec
@@ -184,6 +184,6 @@ def test_a_config_claims_only_what_it_states(tmp_path: Path) -> None:
 
 def test_the_contract_names_every_claim_and_every_check_of_workloads_and_traces() -> None:
     of_workloads = [check.__name__ for workload in WORKLOADS.values() for check in workload.all_checks]
-    of_traces = [name for name, row in BUILT_IN_CHECKS.items() if needs_traces(row.check)]
+    of_traces = [check.__name__ for check in TRACE_CHECKS]
     names = [*GUARANTEES, *of_workloads, *of_traces]
     assert [name for name in names if f"`{name}" not in PAGES["docs/reference/contract.md"]] == []

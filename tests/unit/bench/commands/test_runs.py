@@ -20,7 +20,7 @@ from bench.core.timeline import Killed
 from bench.core.verdict import CheckResult, Verdict
 from bench.core.violation import FailureSignature, StoredViolation
 from bench.runs import store
-from bench.runs.check_table import BUILT_IN_CHECKS, CheckRow
+from bench.runs.check_table import BUILT_IN_CHECKS
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import CheckResults
 from bench.scenarios import test_basics
@@ -193,7 +193,7 @@ def test_check_shows_original_finding_when_it_differs(runs: Path, monkeypatch: p
         return CheckResult("traces_follow_raft", Verdict.INVALID, "they do not")
 
     stored_run(runs)
-    monkeypatch.setitem(BUILT_IN_CHECKS, "traces_follow_raft", CheckRow(fixed))
+    monkeypatch.setitem(BUILT_IN_CHECKS, "traces_follow_raft", fixed)
     result = bench("check", "last")
     assert result.exit_code == 1
     lines = result.output.splitlines()
