@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from bench.core.case import Case, LoadSize, PlannedRound, Rounds
 from bench.core.errors import UnsupportedError
-from bench.core.verdict import Verdict, count_waivers
+from bench.core.verdict import CheckResult, Verdict, count_waivers, first_violation
 from bench.core.violation import Precondition
 from bench.pytest_plugin import reporting, runs
 from bench.pytest_plugin.options import OPTIONS
@@ -156,11 +156,11 @@ def _run_once(
 ) -> Run:
     config = item.config
     keep_cluster = runs.keep_cluster_of(config) if _keeps_cluster(config, backend) else None
-    until: Callable[[Run], object] | None = None
+    until: Callable[[Sequence[CheckResult]], object] | None = None
     if case.violation:
         until = partial(find_in, wanted=case.violation)
     elif precondition:  # The test of a known failure.
-        until = _ends_test
+        until = first_violation
     with mute_drivers(), runs.announcing(item, backend) as announce:
         run = run_case(
             case,

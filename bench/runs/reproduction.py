@@ -78,13 +78,13 @@ def stored_violation(result: CheckResult, coverage: Coverage, ignored: Collectio
     )
 
 
-def find_in(run: Run, wanted: StoredViolation) -> CheckResult | None:
-    """Return the run's result with the wanted verdict, symptom and cause, or None. An exact signature match wins.
+def find_in(results: Sequence[CheckResult], wanted: StoredViolation) -> CheckResult | None:
+    """Return the result with the wanted verdict, symptom and cause, or None. An exact signature match wins.
 
     A secondary violation counts only if the run has no primary one with that verdict.
     """
     name = str(wanted.signature)
-    violations = [result for result in by_precedence(run.results) if result.verdict == wanted.verdict]
+    violations = [result for result in by_precedence(results) if result.verdict == wanted.verdict]
     primary = [result for result in violations if not result.is_secondary] or violations
     other_names = set(wanted.ignored) - {name}
     with_symptom = (found for found in primary if _has_symptom(found, wanted.signature))
@@ -115,7 +115,7 @@ def with_rate(case: Case, runs: Sequence[Run]) -> Case:
     """Return the case with its reproduction rate in `runs`, and the repeat count and precondition of the failures."""
     wanted = case.violation
     assert wanted is not None
-    failed = [(run, check_result) for run in runs if (check_result := find_in(run, wanted))]
+    failed = [(run, check_result) for run in runs if (check_result := find_in(run.results, wanted))]
     executions = [result for run, _ in failed for result in _executions(run.coverage, wanted.round)]
     needs_precondition = _needs_precondition(executions, default=wanted.needs_precondition)
     if isinstance(case.body, Rounds) and failed:
@@ -235,7 +235,7 @@ class Reproduction:
     @property
     def failed(self) -> list[Run]:
         """The runs that have reproduced the violation."""
-        own = [run for run in self._runs if find_in(run, self._violation)]
+        own = [run for run in self._runs if find_in(run.results, self._violation)]
         return own + (self._original.failed if self._original else [])
 
     @property
@@ -258,7 +258,7 @@ class Reproduction:
         violation ends the repetition of rounds.
         """
         violation = self._violation
-        if find_in(run, violation):
+        if find_in(run.results, violation):
             return ""
         if run.verdict is Verdict.INVALID:
             return f"it ended at another violation ({signature(run.decisive)})"

@@ -109,19 +109,19 @@ def run_case(
     search: SearchHooks | None = None,
     on_failure: OnFailure | None = None,
     announce: Announce | None = None,
-    until: Callable[[Run], object] | None = None,
+    until: Callable[[Sequence[CheckResult]], object] | None = None,
     **options: Any,
 ) -> Run:
     """Run the case in the "live" or the "simulated" backend. `options` are passed to `prepare_case`.
 
     `announce` is called once a violation is certain; in a `search`, only for violations new to that search. `until` is
-    called with a `Run` of the certain violations so far, and stops the run by returning a true value. In a `search`,
+    called with the certain violations so far, and stops the run by returning a true value. In a `search`,
     the stored case lists only the rounds that ran. For `on_failure`, see `open_run`.
     """
     spec, test = prepare_case(case, backend=backend, search=search, **options)
     spec = replace(spec, announce=announce)
     if until and not spec.diagnose:
-        spec = replace(spec, is_wanted=lambda found: until(Run(spec.manifest.name, runs, tuple(found), 0.0, None)))
+        spec = replace(spec, is_wanted=until)
     if search:
         spec = replace(spec, announce=partial(_report_to, search, case.seed, announce), ignored=search.ignored)
         spec = replace(spec, on_slow_start=partial(search.report_slow_start, case.seed))

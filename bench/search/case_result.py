@@ -104,7 +104,7 @@ class CaseResult:
         """
         if wanted is None:
             return next(iter(self.by_signature()), None)
-        result = find_in(self.run, wanted) if self.run else None
+        result = find_in(self.run.results, wanted) if self.run else None
         return replace(self, ignored=wanted.ignored).with_only(result) if result else None
 
     @property

@@ -186,7 +186,7 @@ class Shrinker:
         with closing(results), showing(self._out, "replaying the smallest case", left_s) as progress:
             for result in results:
                 runs.append(result.finished_run)
-                if check_result := find_in(result.finished_run, wanted):
+                if check_result := find_in(result.finished_run.results, wanted):
                     failed = replace(result, result=check_result, other_violations=())
                     reproduced += 1
                 progress.done = f"replaying the smallest case: {reproduced} of {len(runs)} failed"

@@ -109,9 +109,9 @@ def _reproduce(case: Case, found: CheckResult, runs: Path) -> Replay:
     """
     wanted = stored_violation(found, Coverage())
     run_once = partial(run_case, case, runs=runs, backend="live", name=RUN_NAME)
-    attempts = list(retry(run_once, REPLAY_ATTEMPTS, until=lambda run: find_in(run, wanted)))
+    attempts = list(retry(run_once, REPLAY_ATTEMPTS, until=lambda run: find_in(run.results, wanted)))
     last = attempts[-1]
-    reproduced = find_in(last, wanted)
+    reproduced = find_in(last.results, wanted)
     kept = case.with_violation(stored_violation(reproduced or found, last.coverage))
     store.write_atomically(last.folder / store.CASE, with_rate(kept, attempts).to_json())
     misses = attempts[:-1] if reproduced else attempts
