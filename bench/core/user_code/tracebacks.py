@@ -29,6 +29,8 @@ def without_pytest(error: BaseException) -> BaseException:
     if pytest and isinstance(error, pytest.skip.Exception):
         return UnsupportedError(str(error))
     if pytest and isinstance(error, pytest.fail.Exception):
+        if isinstance(error.__context__, UserError) and not is_raised_by_user(error):
+            return UserError(str(error))  # The plugin has reported a mistake, such as a wrong marker.
         return AssertionError(str(error)).with_traceback(error.__traceback__)
     return error
 

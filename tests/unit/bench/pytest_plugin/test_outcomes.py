@@ -111,3 +111,10 @@ def test_wrong_rounds_fail_with_one_line(pytester: pytest.Pytester, marker: str,
     result = run(pytester, tests)
     result.assert_outcomes(failed=1)
     result.stdout.fnmatch_lines(["*_ test_it _*", message, "=*"], consecutive=True)
+
+
+def test_a_wrong_marker_on_a_running_cluster_is_not_called_a_bug_of_the_bench(pytester: pytest.Pytester) -> None:
+    result = run(pytester, "@pytest.mark.cluster(nodes=5)\ndef test_it(shared_cluster): pass")
+    result.assert_outcomes(errors=1)
+    result.stdout.fnmatch_lines(["shared_cluster cannot apply nodes *"])
+    result.stdout.no_fnmatch_line("*please report this bug*")
