@@ -121,8 +121,6 @@ EVENT_KINDS: Mapping[type[Record], EventKind] = {
     timeline.Logged: EventKind.SUMMARY,
 }
 """The timeline's records that explanations show."""
-DIRECTIONS = ("with", "to", "from")
-"""The words for links in both directions, outgoing links and incoming links, in order of preference."""
 CUT_ENDED = "regained the links"
 ONE_WAY_CUTS = {
     (Cut.BEGAN, "to"): "could no longer send",
@@ -299,10 +297,9 @@ def of_faults(records: Iterable[Record]) -> Iterator[Event]:
     changes = (record for record in records if isinstance(record, FaultBegan | FaultEnded))
     for at_s, group in itertools.groupby(changes, key=lambda record: record.at_s):
         for (words, kind), links in _update_links(active, group).items():
-            for nodes, peers in _by_endpoint(links, outside):
-                direction = peers.split()[0]
+            for nodes, direction, peers in _by_endpoint(links, outside):
                 phrase = ONE_WAY_CUTS.get((words, direction), words)
-                yield Event(at_s, nodes, f"{phrase} {peers}", kind)
+                yield Event(at_s, nodes, f"{phrase} {direction} {peers}", kind)
 
 
 def of_operators(history: Iterable[Operation], since_s: float = 0.0) -> Iterator[Event]:
@@ -395,47 +392,21 @@ def _update_links(
     return dict(sorted(changed.items()))
 
 
-def _by_endpoint(links: set[Link], outside: Collection[str]) -> Iterator[tuple[tuple[str, ...], str]]:
-    """Group links for display, as in ``("n1",), "to n2 and n3"``.
+def _by_endpoint(links: set[Link], outside: Collection[str]) -> Iterator[tuple[tuple[str, ...], str, str]]:
+    """Group links for display, as in ``("n1",), "to", "n2 and n3"``.
 
     `outside` names the clients and applications. Their links are listed under them, rather than under a node.
     """
-    yield from _by_node({link for link in links if set(link).isdisjoint(outside)})
-    remaining = {link for link in links if not set(link).isdisjoint(outside)}
-    for endpoint in sorted(outside):
-        reached = {link.target for link in remaining if link.source == endpoint}
-        reaching = {link.source for link in remaining if link.target == endpoint}
-        groups = (reached & reaching, reached - reaching, reaching - reached)
-        for direction, others in zip(DIRECTIONS, groups, strict=True):
-            if others:
-                yield (endpoint,), f"{direction} {listed(sorted(others))}"
-        remaining = {link for link in remaining if endpoint not in link}
-
-
-def _by_node(links: set[Link]) -> Iterator[tuple[tuple[str, ...], str]]:
-    """Group links by the node that most of them touch, as in ``("n1",), "to n2 and n3"``."""
-    nodes = sorted({node for link in links for node in link})
-    is_full_mesh = len(links) == len(nodes) * (len(nodes) - 1)
+    between_nodes = {link for link in links if set(link).isdisjoint(outside)}
+    nodes = sorted({node for link in between_nodes for node in link})
+    is_full_mesh = len(between_nodes) == len(nodes) * (len(nodes) - 1)
     if is_full_mesh and len(nodes) > 2:
-        yield tuple(nodes), "with one another"
-        return
-    while links:
-        node, direction, others = _largest_group(links)
-        yield (node,), f"{direction} {listed(sorted(others))}"
-        links = links - {Link(node, other) for other in others} - {Link(other, node) for other in others}
-
-
-def _largest_group(links: set[Link]) -> tuple[str, str, set[str]]:
-    """Return the node with the most links in one of the `DIRECTIONS`, that direction, and the links' other ends."""
-    peers: dict[tuple[str, str], set[str]] = defaultdict(set)
-    for source, target in links:
-        is_mutual = (target, source) in links
-        peers[source, "with" if is_mutual else "to"].add(target)
-        peers[target, "with" if is_mutual else "from"].add(source)
-
-    def preference(group: tuple[str, str]) -> tuple[int, str, int]:
-        node, direction = group
-        return -len(peers[group]), node, DIRECTIONS.index(direction)
-
-    node, direction = min(peers, key=preference)
-    return node, direction, peers[node, direction]
+        yield tuple(nodes), "with", "one another"
+    else:
+        for node, direction, others in phrases.group_by_node(between_nodes):
+            yield (node,), direction, listed(others)
+    for endpoint in sorted(outside):
+        for direction, others in phrases.peers_of(endpoint, links).items():
+            if others:
+                yield (endpoint,), direction, listed(others)
+        links = {link for link in links if endpoint not in link}

@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from bench.core.analysis.periods import describe_state
 from bench.core.operations import Access, Operation, Outcome, Response
 from faults.links import Link
 from faults.phrases import listed
@@ -95,24 +96,27 @@ def describe_blockers(blockers: ElectionBlockers) -> str:
         states[node].append("paused")
     for node in blockers.down:
         states[node].append("down")
-    for node, others in _cuts_by_node(blockers.cut):
+    both_ways = {*blockers.cut, *(link.reverse for link in blockers.cut)}
+    for node, _, others in group_by_node(both_ways):
         states[node].append(f"cut off from {listed(others)}")
     groups: dict[str, list[str]] = defaultdict(list)
     for node, labels in sorted(states.items()):
         groups[listed(labels)].append(node)
-    clauses = []
-    for state, nodes in groups.items():
-        verb = "are" if len(nodes) > 1 else "is"
-        clauses.append(f"{listed(nodes)} {verb} {state}")
-    return ", ".join(clauses)
+    return ", ".join(describe_state(nodes, state) for state, nodes in groups.items())
 
 
-def _cuts_by_node(cut: Sequence[Link]) -> Iterator[tuple[str, list[str]]]:
-    """Group cut links as (node, peers it is cut off from), most cuts first. Each pair of nodes appears once."""
-    pairs = {frozenset((link.source, link.target)) for link in cut}
-    while pairs:
-        ends = [node for pair in pairs for node in pair]
-        hub = min(set(ends), key=lambda node: (-ends.count(node), node))
-        of_hub = {pair for pair in pairs if hub in pair}
-        yield hub, sorted(other for pair in of_hub for other in pair - {hub})
-        pairs -= of_hub
+def peers_of(node: str, links: set[Link]) -> dict[str, list[str]]:
+    """Return the other ends of the node's links by direction: "with" (both ways), only "to", and only "from"."""
+    targets = {link.target for link in links if link.source == node}
+    sources = {link.source for link in links if link.target == node}
+    return {"with": sorted(targets & sources), "to": sorted(targets - sources), "from": sorted(sources - targets)}
+
+
+def group_by_node(links: set[Link]) -> Iterator[tuple[str, str, list[str]]]:
+    """Yield groups such as ``"n1", "to", ["n2", "n3"]``, the largest first. Each pair of nodes appears once."""
+    while links:
+        nodes = sorted({node for link in links for node in link})
+        groups = [(node, direction, peers) for node in nodes for direction, peers in peers_of(node, links).items()]
+        node, direction, peers = max(groups, key=lambda group: len(group[-1]))
+        yield node, direction, peers
+        links = links - {Link(node, peer) for peer in peers} - {Link(peer, node) for peer in peers}
