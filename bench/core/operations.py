@@ -8,9 +8,8 @@ always UNKNOWN, because the request may still be waiting in a socket. An `Operat
 from __future__ import annotations
 
 import json
-import math
 import reprlib
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from enum import StrEnum
 from typing import Any, ClassVar, NamedTuple, Self
 
@@ -327,15 +326,3 @@ class Operation(msgspec.Struct, frozen=True, gc=False):
     def attempts(self) -> tuple[WriteAttempt, ...]:
         """The node and time of each attempt; never empty."""
         return self.merged_attempts or (WriteAttempt(self.node, self.invoked_s),)
-
-
-def removals(history: Iterable[Operation]) -> Iterator[tuple[str, float, float]]:
-    """Yield (node, time of the request, time it rejoined or infinity) for each `Leave` that may have taken effect."""
-    changes = [op for op in history if isinstance(op.request, Join | Leave)]
-    for leave in changes:
-        if not isinstance(leave.request, Leave) or leave.outcome is Outcome.FAILED:
-            continue
-        node = leave.request.node
-        joins = [op for op in changes if isinstance(op.request, Join) and op.request.node == node and op.ok]
-        joined_s = [join.completed_s for join in joins if join.invoked_s >= leave.completed_s]
-        yield node, leave.invoked_s, min(joined_s, default=math.inf)

@@ -12,7 +12,7 @@ from enum import StrEnum
 from msgspec.structs import replace
 
 from bench.core.evidence import Evidence
-from bench.core.operations import NO_RESPONSE, Access, Join, Leave, Operation, Outcome, Response, removals
+from bench.core.operations import NO_RESPONSE, Access, Join, Leave, Operation, Outcome, Response
 from bench.core.timeline import (
     Evicted,
     FaultBegan,
@@ -100,8 +100,10 @@ class Membership(dict[str, MemberState]):
 
     def was_asked_to_leave(self, node: str, at_s: float) -> bool:
         """Return whether a leave that did not fail was sent for the node by `at_s`, with no confirmed join since."""
-        periods = removals(self._requests)
-        return any(other == node and since_s <= at_s < until_s for other, since_s, until_s in periods)
+        joins = [join for join in self._sent(node, Join) if join.ok and join.completed_s <= at_s]
+        joined_s = max((join.invoked_s for join in joins), default=-math.inf)
+        leaves = [leave for leave in self._sent(node, Leave) if leave.outcome is not Outcome.FAILED]
+        return any(leave.invoked_s <= at_s and leave.completed_s > joined_s for leave in leaves)
 
     def awaits_removal(self, at_s: float) -> bool:
         """Return whether another client has just removed a member, and no status has shown yet which one."""
@@ -143,9 +145,12 @@ class Membership(dict[str, MemberState]):
             return MemberState.HELD_BACK
         return MemberState.DAMAGED if node in self.damaged else MemberState.MEMBER
 
+    def _sent(self, node: str, kind: type[Join | Leave]) -> list[Operation]:
+        return [op for op in self._requests if isinstance(op.request, kind) and op.request.node == node]
+
     def _changes(self, node: str, kind: type[Join | Leave]) -> list[Operation]:
         """Return the joins or leaves of the node that have taken effect, or may have."""
-        changes = [op for op in self._requests if isinstance(op.request, kind) and op.request.node == node]
+        changes = self._sent(node, kind)
         if changes and any(isinstance(began.fault, MessageFaults) for began in select(self._timeline, FaultBegan)):
             # The network duplicates requests, and a duplicate has no response.
             changes += [replace(op, response=NO_RESPONSE) for op in changes]
