@@ -476,7 +476,7 @@ class Session:
         results = self._skipped or CheckResults()
         coverage = Coverage()
         missed = ""
-        if not self._skipped and recording.evidence_bytes <= self._spec.max_checked_bytes:
+        if not self._skipped and recording.stored.evidence_bytes <= self._spec.max_checked_bytes:
             evidence = recording.evidence()
             results = self._check(evidence)
             coverage = _coverage(self._spec, results, evidence)

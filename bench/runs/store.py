@@ -181,13 +181,12 @@ class Recording:
             os.truncate(file, size)
 
     @property
-    def evidence_bytes(self) -> int:
-        """The size of the files that the checks read."""
-        return StoredRun(self.folder, self.manifest).evidence_bytes
+    def stored(self) -> StoredRun:
+        return StoredRun(self.folder, self.manifest)
 
     def evidence(self) -> Evidence:
         """Read the evidence back from disk, exactly as `check` will later. Raises UserError for a damaged file."""
-        return StoredRun(self.folder, self.manifest).read_evidence()
+        return self.stored.read_evidence()
 
     def finish(self, results: CheckResults, digest: str | None = None) -> None:
         """Store the results, the evidence's checksums and a simulated run's event `digest`, and end the run."""
@@ -199,7 +198,7 @@ class Recording:
             seconds=round(ended_s - self._began_s, 3),
             verdict=combined(results.all) if results.all else None,
             digest=digest,
-            checksums={name: _checksum(file) for name, file in _evidence_files(self.folder, self.manifest).items()},
+            checksums={name: _checksum(file) for name, file in self.stored.evidence_files().items()},
         )
         self._history.close()  # Releases the lock.
 
@@ -295,10 +294,14 @@ class StoredRun:
                     total += min(stat.st_size, max(stat.st_blocks * BLOCK_BYTES, MIB))
         return total
 
+    def evidence_files(self) -> dict[str, Path]:
+        """Return the existing files that the checks read, by their path in the run's folder."""
+        names = (HISTORY, TIMELINE, *map(TRACE.format, self.manifest.plan.nodes))
+        return {name: self.folder / name for name in names if (self.folder / name).exists()}
+
     @property
     def evidence_bytes(self) -> int:
-        """The size of the files that the checks read."""
-        return sum(file.stat().st_size for file in _evidence_files(self.folder, self.manifest).values())
+        return sum(file.stat().st_size for file in self.evidence_files().values())
 
     def case(self) -> Case | None:
         file = self.folder / CASE
@@ -360,11 +363,6 @@ def _load(file: Path, parse: Callable[[bytes], T]) -> T:
         raise UserError(f"{file}: {error.strerror}") from error
     except DECODE_ERRORS as error:
         raise UserError(f"{file}: {error}") from error
-
-
-def _evidence_files(folder: Path, manifest: Manifest) -> dict[str, Path]:
-    names = (HISTORY, TIMELINE, *map(TRACE.format, manifest.plan.nodes))
-    return {name: folder / name for name in names if (folder / name).exists()}
 
 
 def _checksum(file: Path) -> int:
