@@ -9,7 +9,6 @@ from bench.checkers import liveness, views
 from bench.checkers.notes import recent_window_s
 from bench.core.analysis.membership import Membership
 from bench.core.evidence import Evidence
-from bench.core.expected import limits_outages
 from bench.core.operations import Outcome, Response
 from bench.core.timeline import Stopped
 from bench.core.verdict import CheckResult, Verdict
@@ -21,8 +20,8 @@ def is_certain(violation: CheckResult, evidence: Evidence) -> bool:
         return _is_certain_crash(violation, evidence)
     if violation.verdict is not Verdict.OUTAGE:
         return True
-    if limits_outages(evidence.expected):
-        return False
+    if any(entry.outage not in (None, "any") for entry in evidence.expected):
+        return False  # Outages up to some length are by design, so this one must be measured to its end.
     if violation.check == liveness.CHECK:
         at_best = liveness.healthy_majority_is_available(_with_pending_requests_served(evidence))
         return any(outage.since_s == violation.since_s for outage in at_best)

@@ -5,7 +5,6 @@ docs/reference/results.md has examples.
 
 import json
 import re
-from collections.abc import Iterable
 from typing import Annotated, Literal
 
 import msgspec
@@ -45,11 +44,6 @@ class Expected(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
         fields = msgspec.to_builtins(self).items()
         assignments = [f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in fields]
         return "{ " + ", ".join(assignments) + " }"
-
-
-def limits_outages(entries: Iterable[Expected]) -> bool:
-    """Return whether any entry allows outages only up to a maximum duration, so their length must be measured."""
-    return any(entry.outage not in (None, "any") for entry in entries)
 
 
 def require_pattern(pattern: str) -> None:

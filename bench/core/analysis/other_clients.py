@@ -70,7 +70,9 @@ class UnrecordedWrites:
         if not write.request.is_understood:
             self._anywhere.add(write)
         for key in write.request.keys:
-            for name in set(_names_without_prefixes(key)).difference(write.request.keys):
+            # A client may add a prefix to its keys, so "a/b" may be the history's "b".
+            bare_names = {key[separator.end() :] for separator in SEPARATOR.finditer(key)}
+            for name in bare_names.difference(write.request.keys):
                 self._by_bare_name[name].add(write)
 
     @property
@@ -137,11 +139,6 @@ class _Periods:
         end = bisect.bisect_right(self._completed, until_s, key=lambda write: write.request.at_s)
         yield from (write.request for write in self._completed[first:end] if write.until_s >= since_s)
         yield from (request for request in self._open if request.at_s <= until_s)
-
-
-def _names_without_prefixes(key: str) -> list[str]:
-    """Return each suffix of `key` after a separator ("a/b" gives "b"), since a client may add a prefix to keys."""
-    return [key[separator.end() :] for separator in SEPARATOR.finditer(key)]
 
 
 def _relayed_writes(evidence: Evidence) -> Iterator[UnrecordedWrite]:

@@ -204,10 +204,9 @@ def appeared_in_recovery(result: CheckResult, rounds: Sequence[RoundEnded]) -> b
     return _appeared_s(result) >= rounds[-1].at_s
 
 
-def round_of(result: CheckResult, rounds: Iterable[RoundEnded]) -> RoundEnded | None:
+def round_of(result: CheckResult, rounds: Sequence[RoundEnded]) -> RoundEnded | None:
     """Return the `likely_round` of a violation, or None if it appeared before the first round or after the last."""
-    executed = list(rounds)
-    return None if appeared_in_recovery(result, executed) else likely_round(result, executed)
+    return None if appeared_in_recovery(result, rounds) else likely_round(result, rounds)
 
 
 def likely_round(result: CheckResult, rounds: Iterable[RoundEnded]) -> RoundEnded | None:

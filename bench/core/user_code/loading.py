@@ -3,7 +3,6 @@
 import ast
 import contextlib
 import sys
-from collections.abc import Iterator
 from functools import lru_cache
 from pathlib import Path
 from types import CodeType, ModuleType
@@ -27,11 +26,16 @@ def execute_file(path: Path) -> ModuleType:
         raise UserError(f"{path} cannot be read: {error.strerror}") from error
     module = ModuleType(str(path.with_suffix("")).replace(".", "_"))
     module.__file__ = str(path)
+    sys.modules[module.__name__] = module  # Dataclasses look their module up there.
+    sys.path.insert(0, str(path.parent))
     try:
-        with time_limit(LOAD_TIMEOUT_S), _script_imports(module, path.parent):
+        with time_limit(LOAD_TIMEOUT_S):
             exec(compile_with_asserts(source, str(path)), vars(module))
     except (Exception, SystemExit, TimeLimitError) as error:
         raise UserCodeError(user_traceback(error)) from error
+    finally:
+        with contextlib.suppress(ValueError):
+            sys.path.remove(str(path.parent))
     return module
 
 
@@ -48,15 +52,3 @@ def compile_with_asserts(source: bytes, path: str) -> CodeType:
     assert isinstance(tree, ast.Module)
     rewrite_asserts(tree, source, path)
     return compile(tree, path, "exec", dont_inherit=True)
-
-
-@contextlib.contextmanager
-def _script_imports(module: ModuleType, folder: Path) -> Iterator[None]:
-    """Put `folder` on the import path during the block. The module stays in `sys.modules`, which dataclasses need."""
-    sys.path.insert(0, str(folder))
-    sys.modules[module.__name__] = module
-    try:
-        yield
-    finally:
-        with contextlib.suppress(ValueError):
-            sys.path.remove(str(folder))
