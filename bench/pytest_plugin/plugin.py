@@ -134,7 +134,7 @@ def cluster_factory(
 ) -> Iterator[Callable[..., Cluster]]:
     """A function that starts a cluster. It takes the marker's arguments. Each cluster is checked when the test ends."""
     with ExitStack() as exits:
-        yield lambda *nodes, **arguments: _start(request, exits, cluster_system, cluster_seed, *nodes, **arguments)
+        yield partial(_start, request, exits, cluster_system, cluster_seed)
 
 
 @pytest.fixture
@@ -278,8 +278,11 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
     _print_skip_reasons(terminalreporter)
     reports = (report for group in terminalreporter.stats.values() for report in group)
     checked = [report for report in reports if "cluster_verdict" in dict(getattr(report, "user_properties", ()))]
-    _print_waivers(terminalreporter, checked)
-    for note in {value for report in checked for name, value in report.user_properties if name == "cluster_note"}:
+    properties = [(report.nodeid, name, value) for report in checked for name, value in report.user_properties]
+    if waivers := {f"{test}: {value}" for test, name, value in properties if name == "cluster_waiver"}:
+        terminalreporter.section("waivers")
+        terminalreporter.line("\n".join(sorted(waivers)))
+    for note in {value for _, name, value in properties if name == "cluster_note"}:
         terminalreporter.line(note, yellow=True)
     is_xdist_worker = hasattr(terminalreporter.config, "workerinput")
     file = os.environ.get("GITHUB_STEP_SUMMARY")
@@ -288,19 +291,6 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
 
         with Path(file).open("a", encoding="utf-8") as summary:
             summary.write(summary_table(checked))
-
-
-def _print_waivers(terminalreporter: Any, reports: list[pytest.TestReport]) -> None:
-    """Print the symptoms that were waived instead of failing a test, once for each test."""
-    lines = {
-        f"{report.nodeid}: {value}"
-        for report in reports
-        for name, value in report.user_properties
-        if name == "cluster_waiver"
-    }
-    if lines:
-        terminalreporter.section("waivers")
-        terminalreporter.line("\n".join(sorted(lines)))
 
 
 def _print_skip_reasons(terminalreporter: Any) -> None:

@@ -81,7 +81,10 @@ def spec_of_marker(
     if unknown := [name for name in arguments if name not in MARKER_DEFAULTS]:
         raise UserError(f"{MARKER} has no argument {', '.join(unknown)}; see: pytest --markers")
     options = owner.config.stash[OPTIONS]
-    chosen = chosen_system(owner.config, system)
+    chosen = parse_system(owner.config, system)
+    require_chosen_system(owner.config, chosen)
+    if owner.config.getoption("cluster_system"):  # The command line picks the version and the options.
+        chosen = options.system
     marked = Requirements(name=owner.name, **arguments)
     backend = options.backend or "live"
     fetch(owner.config, chosen, backend)
@@ -107,6 +110,8 @@ class ClusterRun:
         self._config = owner.config
         self._options = owner.config.stash[OPTIONS]
         self._skip_inconclusive = skip_inconclusive
+        self._reported: list[CheckResult] = []
+        """The failures and warnings of earlier tests, if they share the cluster."""
         self._reported_waivers = Counter[str]()
         self._exits = contextlib.ExitStack()
         self._stage: Literal["in test", "between tests", "kept for pdb", "stopped"] = "in test"
@@ -203,7 +208,13 @@ class ClusterRun:
         return self._unreported(self._finish())
 
     def _unreported(self, run: Run) -> list[CheckResult]:
-        return list(run.results)
+        """Return the run's check results, except those already reported for an earlier test."""
+
+        def identity(result: CheckResult) -> object:
+            return result.check, result.at_s, result.verdict.is_failure
+
+        reported = set(map(identity, self._reported))
+        return [result for result in run.results if identity(result) not in reported]
 
     def _skips_inconclusive(self, item: pytest.Item) -> bool:
         return self._skip_inconclusive
@@ -239,8 +250,6 @@ class SharedClusterRun(ClusterRun):
             raise UserError("shared_cluster cannot check a precondition: its run covers many tests; use `cluster`")
         self._marker = MARKER_DEFAULTS | marker
         self._test_began_s = 0.0
-        self._reported: list[CheckResult] = []
-        """The failures and warnings of the earlier tests."""
 
     def before_test(self, item: pytest.Item) -> None:
         """Fail the test if its marker asks for another cluster, and skip it if this one lacks a capability it needs."""
@@ -278,15 +287,6 @@ class SharedClusterRun(ClusterRun):
         self._reported += [result for result in results if result.verdict.exit_status]
         self._test_began_s = self.cluster.now_s
         return results
-
-    def _unreported(self, run: Run) -> list[CheckResult]:
-        """Return the run's check results, except those already reported for an earlier test."""
-
-        def identity(result: CheckResult) -> object:
-            return result.check, result.at_s, result.verdict.is_failure
-
-        reported = set(map(identity, self._reported))
-        return [result for result in run.results if identity(result) not in reported]
 
 
 @contextlib.contextmanager
@@ -329,16 +329,6 @@ def parse_system(config: pytest.Config, system: str | Path) -> SystemSpec:
     """Parse a system's name or config path, resolving relative paths against pytest's rootdir."""
     with contextlib.chdir(config.rootpath):
         return SystemSpec.parse(str(system)).absolute()
-
-
-def chosen_system(config: pytest.Config, system: str | Path) -> SystemSpec:
-    """Return the system from the command line's --cluster-system if given, or else the test's `system`.
-
-    The two may differ only in version and options. Otherwise raises UnsupportedError.
-    """
-    spec = parse_system(config, system)
-    require_chosen_system(config, spec)
-    return config.stash[OPTIONS].system if config.getoption("cluster_system") else spec
 
 
 def chosen_seeded_bug(config: pytest.Config, seeded_bug: str | None) -> str | None:
