@@ -72,10 +72,9 @@ class Visibility(StrEnum):
 
     @property
     def description(self) -> str:
-        return {
-            Visibility.TRACES: "the nodes' traces (white-box)",
-            Visibility.BLACK_BOX: "responses to clients and status requests (black-box)",
-        }[self]
+        if self is Visibility.TRACES:
+            return "the nodes' traces (white-box)"
+        return "responses to clients and status requests (black-box)"
 
 
 class Anomaly(StrEnum):
@@ -261,8 +260,7 @@ def count_waivers(results: Iterable[CheckResult]) -> Counter[str]:
 
 def worst(verdicts: Iterable[Verdict]) -> Verdict:
     """Return the worst verdict, or UNKNOWN if there is none."""
-    present = set(verdicts)
-    return next((verdict for verdict in Verdict if verdict in present), Verdict.UNKNOWN)
+    return min(verdicts, key=lambda verdict: verdict.rank, default=Verdict.UNKNOWN)
 
 
 Check = Callable[[Evidence], CheckResult]
