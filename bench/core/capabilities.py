@@ -52,7 +52,6 @@ CAPABILITIES = {
 """The capabilities by name. Query one with `Cluster.supports`."""
 
 STOPS = tuple(name for name, kind in KINDS.items() if kind.stops)
-"""The capabilities that stop a node."""
 NEEDS_INTERCEPTOR = (
     *(name for name, kind in KINDS.items() if kind.needs_interceptor),
     "file_syscalls",

@@ -45,7 +45,6 @@ Count = Annotated[int, msgspec.Meta(ge=1, le=2**31)]
 UP_DEADLINE_S = 60.0
 """Databases can start slowly, especially on a busy machine."""
 OUTAGE_AFTER_S = 10.0
-"""The default of `Settings.outage_after_s`."""
 
 
 class Timings(NamedTuple):
@@ -231,7 +230,6 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     system: str = "konsul"
     """The text of a `bench.systems.spec.SystemSpec`."""
     seeded_bug: str | None = None
-    """The name of a bug to seed in the nodes."""
 
     @property
     def spares(self) -> tuple[str, ...]:

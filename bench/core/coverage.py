@@ -59,7 +59,6 @@ class Coverage:
 
     @property
     def preconditions_met(self) -> list[PlannedRound]:
-        """The rounds that met their precondition."""
         return [result.ended.round for result in self.results if not result.unmet_precondition]
 
     def __add__(self, other: Coverage) -> Coverage:

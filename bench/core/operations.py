@@ -246,7 +246,6 @@ class Response(NamedTuple):
 
 
 NO_RESPONSE = Response(Outcome.UNKNOWN, "no response yet")
-"""Placeholder for a request in flight."""
 
 
 class WriteAttempt(NamedTuple):

@@ -10,7 +10,6 @@ from faults.phrases import in_term, listed
 DEFAULT_KEY = "x"
 """In a sharded system, the key whose leader is "the leader" unless a call names another."""
 UNKNOWN_ROLE = "Unknown"
-"""Placeholder for a node that does not report its role."""
 
 
 @dataclass(frozen=True, repr=False)

@@ -234,7 +234,6 @@ class Session:
 
     @property
     def folder(self) -> Path:
-        """The folder of a stored run."""
         assert self._recording is not None
         return self._recording.folder
 
@@ -450,7 +449,6 @@ class Session:
         return [outcome for outcome in self._outcomes if outcome.verdict.exit_status]
 
     def stop(self) -> None:
-        """Stop all processes of the cluster."""
         with self._phase(Phase.STOP):
             self._running.close()
 

@@ -85,12 +85,10 @@ class RunSpec:
     """Everything that `bench.runs.runner.open_run` needs to start, end and check a run."""
 
     manifest: Manifest
-    """The run's name, backend and plan."""
     checks: tuple[AnyCheck, ...]
     workload: Workload | None
     """The source of the recovery phase's requests. None stands for the system's first workload."""
     case: Case | None = None
-    """The case to store with the run."""
     precondition: Precondition | None = None
     """The precondition of the failure that the run tries to reproduce."""
     needs: tuple[str, ...] = ()

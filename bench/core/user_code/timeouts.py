@@ -18,7 +18,6 @@ from faults.unpatched import time
 SIGNAL = signal.SIGUSR2
 """Not SIGALRM, which pytest-timeout uses."""
 SIGNAL_INTERVAL_S = 1.0
-"""Interval between signals once the limit is reached."""
 GRACE_S = 30.0
 """Time allowed for cleanup after the limit."""
 
