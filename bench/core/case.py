@@ -303,14 +303,14 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
 
     @property
     def original(self) -> Case | None:
-        """The original, unshrunk case, if any, set to the system, timeout scale and disk model of `self`."""
+        """The case from before shrinking, on this case's system, timeout scale and disk model. None if not shrunk."""
         if self.found is None or self.found.violation is None:
             return None
         found = msgspec.structs.replace(self.found, system=self.system, seeded_bug=self.seeded_bug, found=None)
         return found.with_timeout_scale(self.settings.timeout_scale).with_disk(self.settings.disk)
 
     def shrunk_from(self, larger: Case) -> Case:
-        """Return a copy whose `found` is the unshrunk original of `larger`, or None if that runs just like `self`."""
+        """Return a copy that records `larger`, or the original of `larger`, as its unshrunk case, unless identical."""
         found = larger.found or larger
         is_same = found.body == self.body and found.plan == self.plan
         return msgspec.structs.replace(self, found=None if is_same else found)
@@ -329,7 +329,7 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
 
     @property
     def schedule(self) -> Schedule:
-        """The body, for code that works only on schedules. Raises UserError for another kind."""
+        """The case's fault schedule. Raises UserError if the case has rounds or recorded steps instead."""
         if not isinstance(self.body, Schedule):
             raise UserError(
                 f"cannot use a case of {self.body.ENTRY}s as a schedule; shrink it with the bench's command `shrink`"
@@ -338,14 +338,14 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
 
     @property
     def applications(self) -> tuple[str, ...]:
-        """The applications that the steps start.
+        """The names of the user's applications that the case's recorded steps start.
 
         A case with applications can generate a test, but cannot be replayed.
         """
         return tuple(dict.fromkeys(step.name for step in self.body.entries if isinstance(step, Spawn)))
 
     def on(self, system: str | None) -> Case:
-        """Return a copy for another system. None keeps the current one."""
+        """Return a copy of the case that runs on `system`, such as "etcd". None keeps the current system."""
         return self if system is None else msgspec.structs.replace(self, system=system)
 
     def with_body(self, **changes: Any) -> Case:
@@ -404,7 +404,7 @@ def _require_version(version: object) -> None:
 
 
 def _refuse_misplaced_fields(case: dict[str, Any]) -> None:
-    """Raise UserError for a field that belongs to another kind of body, or stands outside the body."""
+    """Raise UserError if a case's JSON has a field outside "body", or in the wrong body, as "steps" among rounds."""
     body = case.get("body")
     kinds = {kind.__name__.lower(): kind.__struct_fields__ for kind in (Schedule, Rounds, Steps)}
     if not isinstance(body, dict) or str(body.get("kind")) not in kinds:

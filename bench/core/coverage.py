@@ -12,7 +12,7 @@ from bench.core.timeline import RoundEnded
 
 @dataclass(frozen=True)
 class RoundResult:
-    """A round's result: whether it completed and met its precondition."""
+    """The result of a round (one short fault scenario): whether it completed and created the state that it tests."""
 
     ended: RoundEnded
     has_faults: bool = True
@@ -21,7 +21,7 @@ class RoundResult:
 
     @property
     def unmet_precondition(self) -> str:
-        """Why the round missed its precondition. Empty if it completed, its faults hit, and all observations held."""
+        """Why the round did not create the state that it tests. "" if it did create that state."""
         if self.ended.missed:
             return self.ended.missed
         if self.fault_missed:

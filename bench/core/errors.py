@@ -41,14 +41,14 @@ class ViolationError(Exception):
 
 
 class FailFastError(BaseException):
-    """The signal that ends a replay, or a run with `--keep`, at its violation. It bypasses ``except Exception``."""
+    """The exception that stops a replay, or a run with `--keep`, at a violation. It bypasses ``except Exception``."""
 
     def __init__(self, result: CheckResult) -> None:
         super().__init__(f"{result.verdict} {result.check}: {result.reason}")
 
 
 class NoDigestError(Exception):
-    """The query for a node's digest failed."""
+    """The request for a digest (hash) of a node's state failed."""
 
 
 class NoSuchNodeError(UserError):

@@ -74,7 +74,7 @@ AnyAction = AnyFault | Clients | Admin
 
 
 class Schedule(Body, frozen=True, kw_only=True):
-    """A case's body of timed faults. Raises UserError for invalid node names, or a fault that outlasts `length_s`."""
+    """A list of timed faults. Raises UserError for invalid node names, or a fault that outlasts `length_s`."""
 
     nodes: Annotated[tuple[Name, ...], msgspec.Meta(min_length=1, max_length=MAX_NODES)]
     members: tuple[Name, ...]

@@ -202,7 +202,7 @@ def members_of(statuses: Iterable[NodeStatus | None]) -> dict[str, str]:
 
 
 def view_of(status: NodeStatus, *, has_leader: bool, member_lists: str) -> View:
-    """Return the part of a status that must agree with the other nodes.
+    """Return the member list and the leader that a node reports, for comparison with the other nodes.
 
     `has_leader` says whether the system has a leader, and `member_lists` whose list counts: "all", "leader" or "none".
     """
@@ -214,7 +214,7 @@ def view_of(status: NodeStatus, *, has_leader: bool, member_lists: str) -> View:
 
 
 def to_record(node: str, status: NodeStatus, since_s: float, at_s: float, *, always_has_term: bool) -> Status:
-    """Return the record of a status polled from `since_s` to `at_s`. Term 0 becomes None unless `always_has_term`."""
+    """Return the timeline record of a status poll. Term 0 is stored as unknown (None) unless `always_has_term`."""
     term = status.term if status.term or always_has_term else None
     return Status(
         at_s, node, since_s, status.role, term, status.applied_index, status.log_digest, status.voters, status.learners

@@ -31,7 +31,7 @@ class _Step(msgspec.Struct, frozen=True, tag_field="step", tag=True, forbid_unkn
 
 
 class Inject(_Step, frozen=True):
-    """The start of a fault."""
+    """A step that starts a fault."""
 
     fault: AnyFault
 
@@ -70,7 +70,7 @@ class CopyDisk(_Step, frozen=True):
 
 
 class Send(_Step, frozen=True):
-    """A client's request."""
+    """A step that sends a client's request to `node`. `was_served` says that the request succeeded when recorded."""
 
     node: Name
     request: Invoke
@@ -121,7 +121,7 @@ Command = Inject | Heal | Restart | SetVersion | CopyDisk | Send | Administer | 
 
 
 def command_of_signal(node: str, signal: str) -> Inject | Heal:
-    """Return the command that has the effect of SIGKILL, SIGTERM, SIGINT, SIGSTOP or SIGCONT."""
+    """Return the recorded step that repeats a user's signal to a node: kill, pause, resume or graceful shutdown."""
     match signal:
         case "SIGKILL":
             return Inject(Kill(node))

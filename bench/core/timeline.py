@@ -52,7 +52,7 @@ class FaultBegan(Record, frozen=True):
 
 
 class FaultArmed(Record, frozen=True):
-    """The start of a fault's wait for a syscall or log line. Its `FaultEnded` has a hit if that trigger fired."""
+    """The record that a fault is waiting for its trigger, a syscall or log line. `FaultEnded` says if it fired."""
 
     number: int
     fault: AnyFault
@@ -94,7 +94,7 @@ class StopCause(StrEnum):
 
 
 class RoundsStopped(Record, frozen=True):
-    """The decision to end a case before it has run all its rounds, or the restart that follows them."""
+    """The record that a run skips its remaining rounds, or the final restart of all nodes, and the reason."""
 
     why: str
     cause: StopCause | None = None
@@ -145,7 +145,7 @@ class FaultEnded(Record, frozen=True):
 
 
 class UnsyncedDataLost(NodeRecord, frozen=True):
-    """The effect of a power loss on a live node."""
+    """The record of the unsynced writes that a live node lost in an injected power loss."""
 
     model: DiskModel
     loss: DataLoss
@@ -176,7 +176,7 @@ class UnsyncedDataLost(NodeRecord, frozen=True):
 
 
 class UntrackedSyscall(NodeRecord, frozen=True):
-    """A node's first use of a syscall or write method that the bench rejects, or that bypasses some faults."""
+    """The record that a node uses an I/O interface, such as io_uring, that the bench refuses or that evades faults."""
 
     interface: str
     effect: str
@@ -284,7 +284,7 @@ class ShutDown(Exit, frozen=True):
 
     @property
     def is_clean(self) -> bool:
-        """Whether the status is 0, or that of SIGTERM or SIGINT. A JVM or a shell exits with 128 plus the signal."""
+        """Whether the node exited in time, with status 0 or by SIGTERM or SIGINT. A JVM reports 128 plus the signal."""
         return not self.forced and self.exit_code in (None, 0, -15, 128 + 15, -2, 128 + 2)
 
     @property
@@ -432,13 +432,13 @@ class StacksDumped(NodeRecord, frozen=True):
 
 
 class StatusUnreadable(NodeRecord, frozen=True):
-    """The first of a series of status queries that failed with a client error. An empty `reason` ends the series."""
+    """The record that a bug in the client code makes a node's status queries fail. An empty `reason` ends that."""
 
     reason: str
 
 
 class Evicted(NodeRecord, frozen=True):
-    """A member's unrequested removal, or its return, as seen in the leader's status."""
+    """The record that the leader dropped a member without a request from the bench, or (`is_back`) lists it again."""
 
     is_back: bool = False
 
@@ -548,7 +548,7 @@ class KeysShared(Record, frozen=True):
 
 
 class RecordingBegan(Record, frozen=True):
-    """The first use of `Cluster.record` by a thread, whose operations have this `client` in the history."""
+    """The record that a thread began to report its own requests with `Cluster.record`, under the number `client`."""
 
     client: int
 
@@ -594,7 +594,7 @@ class BareMajority(Record, frozen=True):
 
 
 class Stall(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The state of a healed cluster that has missed a deadline of the recovery phase."""
+    """The description of a cluster that did not recover in time after all faults were healed."""
 
     at_s: float
     reason: str
@@ -654,7 +654,7 @@ class UserCommand(Record, frozen=True):
 
 
 class Bypassed(Record, frozen=True):
-    """Traffic that avoided a link, and therefore its faults."""
+    """The record of traffic that did not pass through the link's proxy, so that network faults could not affect it."""
 
     link: Link
     detail: str
@@ -665,7 +665,7 @@ class Bypassed(Record, frozen=True):
 
 
 class HalfClosed(Record, frozen=True):
-    """The first `shutdown(SHUT_WR)` by a link's source. That is harmless unless it still expects a response."""
+    """The record that a link's source called `shutdown(SHUT_WR)`. The proxy then drops any outstanding response."""
 
     link: Link
 
@@ -780,7 +780,7 @@ class Timeline(list[Record]):
         return iter(self.copy())  # `discard_before` would make a reader in another thread skip records.
 
     def since(self, at_s: float) -> list[Record]:
-        """Return the records from `at_s` on. Unlike a position, a time stays valid after `discard_before`."""
+        """Return the records whose time is `at_s` or later. A list index would not survive `discard_before`."""
         return [record for record in self if record.at_s >= at_s]
 
     def discard_before(self, at_s: float) -> None:

@@ -206,7 +206,7 @@ def signature(result: CheckResult) -> FailureSignature:
 
 
 def passed(check: str, examined: int, reason: str, why_skipped: str) -> CheckResult:
-    """Return VALID with `reason` for a check that passed `examined` items, or SKIPPED with `why_skipped` for none."""
+    """Return the result of a check that found no violation: VALID, or SKIPPED if it has `examined` no items."""
     return CheckResult(check, Verdict.VALID, reason) if examined else CheckResult(check, Verdict.SKIPPED, why_skipped)
 
 

@@ -39,7 +39,7 @@ Unread = Callable[[Evidence, Collection[str], float], Sequence[Request]]
 
 
 class KeyState(NamedTuple):
-    """The state of a key as a request observed it. Only a write between `since_s` and `until_s` can explain it."""
+    """A key's value as one request observed it, and the interval in which a write must have set that value."""
 
     key: str
     since_s: float

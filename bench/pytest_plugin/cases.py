@@ -107,7 +107,7 @@ def run_rounds(
 
 
 def _case_of_marker(item: pytest.Item, arguments: Mapping[str, Any], body: Rounds) -> tuple[Case, Precondition | None]:
-    """Return the case that runs these rounds on the cluster of the marker, and the marker's precondition."""
+    """Return a case that runs `body` on the cluster that the `cluster` marker describes, and its `precondition`."""
     marker = dict(arguments)
     if unusable := marker.keys() & {"spare", "start", "checks", "needs", "skip_inconclusive"}:
         raise UserError(f"run_rounds does not support the marker's {', '.join(sorted(unusable))}; remove that")

@@ -55,7 +55,7 @@ def attach(item: pytest.Item, folder: Path, result: CheckResult, *, has_headline
 
 
 def attach_waivers(item: pytest.Item, counts: Mapping[str, int]) -> None:
-    """Add the applied waivers to the test's properties, which reach the terminal summary also under xdist."""
+    """Record in the test's properties which expected symptoms were excused, for pytest's terminal summary."""
     item.user_properties += [("cluster_waiver", line) for line in terminal.waivers(counts)]
 
 

@@ -96,7 +96,7 @@ def find(source: str, system: SystemSpec | None, runs: Path) -> tuple[Case, str,
 
 
 def live_run_of(source: str, runs: Path) -> store.StoredRun | None:
-    """Return the run of `source`, a run's ID or a file in its folder, if it is finished and live. Otherwise None."""
+    """Return the stored run that `source` (an ID, or a file in the run) names. None if unfinished or simulated."""
     folder = Path(source).parent if Path(source).is_file() else store.find(runs, source).folder
     run = store.read(folder) if (folder / store.VERDICT).exists() else None
     return run if run and run.manifest.backend == "live" else None

@@ -77,7 +77,7 @@ def _visibility_of(check: AnyCheck) -> Visibility | None:
 
 
 def workload_of(own: Collection[Check], system: Provider) -> Workload | None:
-    """Return the system's default workload, or None if it supports none and `own` has a user-defined check."""
+    """Return the system's default workload. None if the system supports none and the test brings its `own` check."""
     has_user_check = any(map(is_user_check, own))
     return None if has_user_check and not supported_workloads(system) else default_workload(system)
 
@@ -205,7 +205,7 @@ def find(name: str, own: Iterable[AnyCheck] = ()) -> AnyCheck | None:
 
 
 def _other_workloads(evidence: Evidence, checks: Collection[AnyCheck]) -> Iterator[CheckResult]:
-    """Yield results for each workload that ran but is not in `checks`, plus an UNKNOWN: it had no final reads."""
+    """Check the requests of workloads other than the run's own. Each adds an UNKNOWN, as its data was not read back."""
     checked = [workload for workload in WORKLOADS.values() if any(check in checks for check in workload.all_checks)]
     if not checked:
         return
@@ -237,7 +237,7 @@ def run_check(check: AnyCheck, evidence: Evidence, limit: Limit = lambda: time_l
 
 
 def run_unguarded(check: AnyCheck, evidence: Evidence) -> list[CheckResult]:
-    """Run the check without a time limit of its own, and let its exceptions pass."""
+    """Run the check without a time limit, and without catching its exceptions."""
     result = check(evidence)
     if isinstance(result, CheckResult):
         return [result]
@@ -307,10 +307,10 @@ def _run_without_recovery(check: AnyCheck, evidence: Evidence, *, is_running: bo
 
 
 def _take_check(name: str, unused: list[AnyCheck]) -> AnyCheck:
-    """Return the named check, and remove it from `unused`, since checks can share a name. A missing one is UNKNOWN."""
+    """Return the check with this stored name, or a stub that reports UNKNOWN."""
     if check := find(name, unused):
         if check in unused:
-            unused.remove(check)
+            unused.remove(check)  # Several of the user's checks can share a name.
         return check
     if name.startswith(USER_PREFIX):
         hint = "pass its system config with --system, or run its test again"

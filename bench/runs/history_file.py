@@ -61,7 +61,7 @@ def _precedes_writes(call: Call, calls: Iterable[Call]) -> bool:
 
 
 def _observes_state(call: Call, model: Model) -> bool:
-    """Return whether the call returned a part of the state or, like an acquire, succeeds only in some states."""
+    """Return whether the call's result depends on the object's state, as that of a read or a lock acquisition does."""
     is_read = call.function in READS or (model.read_only(call) and call.response is not False)
     if is_read or any(model.step is built_in.step for built_in in MODELS.values()):
         return is_read

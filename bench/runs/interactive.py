@@ -23,7 +23,7 @@ def store_case(run: StoredRun) -> None:
 
 
 def case_of(run: StoredRun) -> Case:
-    """Return the case of an interactive run, even a running one, or of its replay. Raises UserError without steps."""
+    """Return the commands of an `up` session, or of its replay, as a case. Raises UserError if there are none."""
     case = run.case()
     if case is None and run.manifest.kind is RunKind.UP:
         case = _derive_case(run, checking.recheck(run).results)

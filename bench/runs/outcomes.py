@@ -90,7 +90,7 @@ def classify(error: BaseException, phase: Phase, cluster: Cluster, manifest: Man
 
 
 def timeout_fails_test(manifest: Manifest) -> bool:
-    """Return whether a wait that times out makes the run FAILED. In a case, waits only set up preconditions."""
+    """Return whether a timed-out wait is FAILED, as in a pytest test. In a stored case or a search, it is an ERROR."""
     return manifest.kind is RunKind.TEST
 
 

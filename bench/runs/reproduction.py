@@ -63,7 +63,7 @@ class ReplayOutcome(StrEnum):
 
 
 def stored_violation(result: CheckResult, coverage: Coverage, ignored: Collection[str] = ()) -> StoredViolation:
-    """Convert a violation of a run with this `coverage` to the form that a case stores."""
+    """Convert a violation to the form that a case file stores. `coverage` supplies the round that likely caused it."""
     likely = likely_round(result, coverage.rounds)
     name = likely.round.name if likely else ""
     verdict: Any = result.verdict.value
@@ -112,7 +112,7 @@ def _has_cause(result: CheckResult, wanted: FailureSignature) -> bool:
 
 
 def with_rate(case: Case, runs: Sequence[Run]) -> Case:
-    """Return the case with its reproduction rate in `runs`, and the repeat count and precondition of the failures."""
+    """Return the case updated from its replays in `runs`: how often its violation reproduced, and what that needed."""
     wanted = case.violation
     assert wanted is not None
     failed = [(run, check_result) for run in runs if (check_result := find_in(run.results, wanted))]
@@ -152,10 +152,10 @@ def _executions(coverage: Coverage, round_name: str) -> list[RoundResult]:
 
 
 def _needs_precondition(failed: Sequence[RoundResult], *, default: bool) -> bool:
-    """Return False if the `failed` runs' rounds all completed without meeting their precondition, else True.
+    """Return whether a replay counts only if its round meets its precondition, given the rounds of `failed` runs.
 
-    False shows that the violation does not need the precondition. Rounds that stopped at the violation are ignored, and
-    `default` is returned if no round remains.
+    The result is False if all those rounds completed without meeting it. Rounds that stopped at the violation are
+    ignored, and `default` is returned if no round remains.
     """
     executions = [result for result in failed if result.ended.missed != STOPPED_AT_VIOLATION]
     return any(result.ended.missed or not result.unmet_precondition for result in executions) if executions else default
@@ -240,7 +240,7 @@ class Reproduction:
 
     @property
     def others(self) -> Counter[str]:
-        """The number of runs that failed in another way than the stored one, by signature or "ERROR <check>"."""
+        """The counts of the failures other than the stored violation, by failure signature or "ERROR <check>"."""
         names = Counter[str]()
         for run in self.runs:
             if run not in self.failed:
@@ -284,7 +284,7 @@ class Reproduction:
 
     @property
     def exit_status(self) -> int:
-        """The violation's status if it reproduced, 0 if it is fixed and nothing else failed, and otherwise `SKIP`."""
+        """The exit status of `replay`: the verdict's if reproduced, 0 if fixed with no other failure, otherwise 125."""
         if self.failed:
             return Verdict(self._violation.verdict).exit_status
         is_clean = self.outcome is ReplayOutcome.FIXED and self.others.keys() <= set(self._ignored)

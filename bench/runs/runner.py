@@ -173,7 +173,7 @@ class Run:
 
     @property
     def decisive(self) -> CheckResult:
-        """The result that explains the verdict: the first `by_precedence`."""
+        """The most severe check result, which determines the run's verdict."""
         return by_precedence(self.results)[0]
 
     def executed_case(self, case: Case) -> Case:
@@ -239,7 +239,7 @@ class Session:
 
     @property
     def simulated_cluster(self) -> SimulatedCluster:
-        """The cluster of a simulated run, whose backend can be inspected at any time."""
+        """The cluster of a simulated run, even if it failed to start or has stopped."""
         assert self._simulated is not None
         return self._simulated
 
@@ -341,7 +341,7 @@ class Session:
             self._spec.announce(self.folder, replace(evidence, timeline=(*evidence.timeline, *dumps)), found)
 
     def _stacks_at(self, found: CheckResult) -> list[StacksDumped]:
-        """Return the stack dumps since the outage `found` was detected, dumping now if needed. [] if not an outage."""
+        """Return the nodes' stack dumps for the outage `found`, dumping now if needed. [] for any other violation."""
         backend = self._backend
         if found.verdict is not Verdict.OUTAGE:
             return []
@@ -375,7 +375,7 @@ class Session:
         return self._outcomes[-1]
 
     def _confirm_success(self) -> None:
-        """Record the test as VALID, or raise an error for a missed violation, background error or unused fault."""
+        """Record a passed test as VALID. Raise if an invariant broke, a client crashed or a fault never began."""
         if self._backend.state.violation:
             raise self._backend.state.violation
         self._backend.check_clients()

@@ -113,7 +113,7 @@ class RunSpec:
     announce: Announce | None = None
     """Called from any thread once a violation is certain, with the run's folder, the evidence and the violation."""
     is_wanted: Callable[[Sequence[CheckResult]], object] | None = None
-    """Returns whether these certain violations include the one at which the run stops, without a recovery phase."""
+    """Given the violations that are already certain, returns whether to stop the run without a recovery phase."""
     ignored: Collection[str] = ()
     """The failure signatures that do not shorten the recovery phase."""
     observer: "Observer | None" = None
@@ -169,7 +169,7 @@ def spec_of(
 def _new_spec(
     manifest: Manifest, definition: SystemDefinition, own_checks: Sequence[Check], workload: Workload | None
 ) -> RunSpec:
-    """Return a `RunSpec` with the checks that the system supports, recording its guarantees in the manifest."""
+    """Return a `RunSpec` with the checks that the system supports. The manifest gets its version and guarantees."""
     check_unsupported(definition)
     visibility = manifest.visibility
     if definition.why_unsupported("traces") is not None:
@@ -192,7 +192,7 @@ def _new_spec(
 
 
 class SearchHooks(Protocol):
-    """The interface between a run and its search, which `bench.search.context` implements."""
+    """The callbacks by which a search (`explore`) picks the rounds of a running case, and learns of its failures."""
 
     @property
     def ignored(self) -> tuple[str, ...]: ...

@@ -91,7 +91,7 @@ class CheckResults(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
 
 
 def require_local_disk(runs: Path, variable: str = "BENCH_RUNS", example: str = "/var/tmp/runs") -> Path:
-    """Create and return the folder `runs`. The error advises setting the environment `variable`, as to `example`.
+    """Create and return the folder `runs`, which must be on a local disk. `variable` and `example` are for the error.
 
     Raises UserError if its file system could make correct nodes crash, and OSError.
     """
@@ -419,7 +419,7 @@ def read(folder: Path) -> StoredRun:
 
 
 def with_results(run: StoredRun, results: CheckResults) -> StoredRun:
-    """Store the results of a run that has ended without any, and return the updated run. Raises OSError."""
+    """Save check results for a run that was stored unchecked, and return the updated run. Raises OSError."""
     _write_json(run.folder / VERDICT, results)
     _write_json(run.folder / MANIFEST, msgspec.structs.replace(run.manifest, verdict=combined(results.all)))
     return read(run.folder)

@@ -17,7 +17,7 @@ FIELDS = {
 
 
 def settings_from_environment(system: SystemDefinition, profile: str) -> Settings | None:
-    """Return the profile with the variables' timeouts, or None if none applies. Raises UserError for bad values."""
+    """Return the profile with KONSUL_RAFT_*_TIMEOUT applied, or None if none applies. A bad value raises UserError."""
     variables = _applicable_variables(system)
     if not variables:
         return None

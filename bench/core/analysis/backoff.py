@@ -76,7 +76,7 @@ def _backoff(silence: Period) -> Period:
 
 
 def _permanent_strands(periods: Sequence[Period]) -> Iterator[Period]:
-    """Yield the periods after a heal in which the connections that a permanent `Strand` silenced stay silent.
+    """Yield the periods after a heal in which the connections that `Strand(forever=True)` blackholed stay silent.
 
     Each ends when the link is reset, or at the latest `ABANDON_S` after the fault began.
     """

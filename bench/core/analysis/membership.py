@@ -99,14 +99,14 @@ class Membership(dict[str, MemberState]):
         return any(2 * count >= sizes[role] for role, count in missing.items())
 
     def was_asked_to_leave(self, node: str, at_s: float) -> bool:
-        """Return whether a leave that did not fail was sent for the node by `at_s`, with no confirmed join since."""
+        """Return whether a request to remove the node was sent by `at_s`, did not fail, and no join has undone it."""
         joins = [join for join in self._sent(node, Join) if join.ok and join.completed_s <= at_s]
         joined_s = max((join.invoked_s for join in joins), default=-math.inf)
         leaves = [leave for leave in self._sent(node, Leave) if leave.outcome is not Outcome.FAILED]
         return any(leave.invoked_s <= at_s and leave.completed_s > joined_s for leave in leaves)
 
     def awaits_removal(self, at_s: float) -> bool:
-        """Return whether another client has just removed a member, and no status has shown yet which one."""
+        """Return whether a client outside the bench has just removed a member by ID, and the node is not known yet."""
         return any(not node and at_s <= done_s + REMOVAL_LAG_S for node, _, done_s in _other_removals(self._timeline))
 
     def was_removed(self, node: str, at_s: float) -> bool:
@@ -124,7 +124,7 @@ class Membership(dict[str, MemberState]):
         return is_undone or is_confirmed or self.get(node) is not MemberState.MEMBER
 
     def _is_removed_before_joins(self, node: str) -> bool:
-        """Return whether the bench ever left the node down, as it does to re-add one (`bench.backends.live.joins`)."""
+        """Return whether the bench ever kept the node down, as `bench.backends.live.joins` does to re-add it."""
         return any(record.node == node for record in select(self._timeline, StartSuppressed))
 
     def _member_state(self, node: str, *, is_held_back: bool) -> MemberState:
@@ -158,7 +158,7 @@ class Membership(dict[str, MemberState]):
 
 
 def _changes_by_other_clients(timeline: Sequence[Record]) -> Iterator[Operation]:
-    """Yield a leave for each node that another client has removed, and a join if a leader has then listed it again."""
+    """Yield a `Leave` for each node that a client outside the bench removed, and a `Join` if the node came back."""
     for node, sent_s, done_s in _other_removals(timeline):
         yield Operation(OTHER_CLIENT, node, Leave(node), Response(Outcome.OK), sent_s, done_s)
         was_unlisted = False

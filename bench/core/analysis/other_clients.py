@@ -115,7 +115,7 @@ class UnrecordedWrites:
 
 
 def unrecorded_writes(evidence: Evidence) -> UnrecordedWrites:
-    """Return the cached index of writes that built-in checks cannot model: other clients' and undeclared calls."""
+    """Return the cached index of writes by clients outside the bench, and of calls that no workload declares."""
     return evidence.derive(UnrecordedWrites)
 
 

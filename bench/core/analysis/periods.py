@@ -86,13 +86,13 @@ def fault_periods(timeline: Iterable[Record]) -> list[Period]:
 
 
 def cluster_fault_periods(evidence: Evidence) -> list[Period]:
-    """Return the `fault_periods` except those of applications and their links, which disturb no node."""
+    """Return the periods of the faults on nodes and their links, without those on the user's applications."""
     applications = set(evidence.applications)
     return [period for period in fault_periods(evidence.timeline) if applications.isdisjoint(period.nodes)]
 
 
 def with_permanent_strands(periods: Sequence[Period]) -> Iterator[Period]:
-    """Yield the periods, extending each permanent `Strand` (silenced connections) past its heal, to a link reset."""
+    """Yield the periods. That of a `Strand(forever=True)`, which blackholes connections, lasts until a link reset."""
     resets = [period for period in periods if isinstance(period.fault, Reset)]
     for period in periods:
         if isinstance(period.fault, Strand) and period.fault.forever:
@@ -117,7 +117,7 @@ def down_periods(evidence: Evidence) -> Iterator[Period]:
 
 
 def process_start_s(record: NodeRecord, evidence: Evidence) -> float:
-    """Return the time of the last start of the record's node up to the record, or 0 if there is none."""
+    """Return when the node process that `record` is about was started, or 0 if no start is recorded."""
     starts_s = (start.at_s for start in evidence.records(Started) if start.node == record.node)
     return max((at_s for at_s in starts_s if at_s <= record.at_s), default=0.0)
 
@@ -150,7 +150,7 @@ def after_awake(timeline: Iterable[Record], since_s: float, seconds: float) -> f
 
 
 def awake_between(timeline: Iterable[Record], since_s: float, until_s: float) -> float:
-    """Return the seconds of this interval in which the bench did not stall."""
+    """Return the length of the interval in seconds, minus the time for which the bench's own process was stalled."""
     overlaps_s = (min(stall.at_s, until_s) - max(stall.since_s, since_s) for stall in select(timeline, BenchStalled))
     return until_s - since_s - sum(overlap_s for overlap_s in overlaps_s if overlap_s > 0)
 
@@ -205,7 +205,7 @@ def appeared_in_recovery(result: CheckResult, rounds: Sequence[RoundEnded]) -> b
 
 
 def round_of(result: CheckResult, rounds: Sequence[RoundEnded]) -> RoundEnded | None:
-    """Return the `likely_round` of a violation, or None if it appeared before the first round or after the last."""
+    """Return the round that probably caused a violation, or None if it appeared before or after all rounds."""
     return None if appeared_in_recovery(result, rounds) else likely_round(result, rounds)
 
 

@@ -26,7 +26,7 @@ def disagreements(polled: ViewsPolled, members: Collection[str]) -> list[Disagre
 
 
 def of_members(polled: ViewsPolled, members: Collection[str]) -> Iterator[Disagreement]:
-    """Yield the omissions in the member lists. A node need not list itself, and may list non-members."""
+    """Yield a disagreement for the nodes whose member list omits one of `members`. A node need not list itself."""
     by_missing: dict[tuple[str, ...], list[str]] = defaultdict(list)
     for view in polled.views:
         if view.node in members and view.members is not None:
@@ -75,7 +75,7 @@ def _names(nodes: Sequence[str], leader: str) -> str:
 
 
 def leaders(polled: ViewsPolled, members: Collection[str]) -> set[str]:
-    """Return the leaders that these members name."""
+    """Return the names that `members` reported as their leader in this poll."""
     return {view.leader for view in polled.views if view.node in members and view.leader}
 
 

@@ -181,7 +181,7 @@ def of_timeline(records: Iterable[Record], faults: Mapping[int, FaultBegan] | No
 
 
 def _of_fault(record: FaultBegan | FaultEnded, began: FaultBegan) -> Iterator[Event]:
-    """Yield any event for the start or end of the fault `began`. Skips kills and the like, which stop events show."""
+    """Yield the event for a fault's start or end. A kill or shutdown has none, because the node's exit shows it."""
     fault = began.fault
     is_start = record is began
     if fault.IS_INSTANT and is_start:
@@ -262,7 +262,7 @@ def _of_trace(
 
 
 def _restart(record: TraceRecord, term: int, vote: str | None, committed: int) -> Event:
-    """Return a restart event that notes if the node lost its earlier `term`, `vote` or `committed` index."""
+    """Return the event of a restart, which notes if the node lost its earlier `term`, `vote` or `committed` index."""
     return event_of(
         record,
         earlier_vote=vote if vote != record["voted_for"] else None,
@@ -302,7 +302,7 @@ def of_faults(records: Iterable[Record]) -> Iterator[Event]:
 
 
 def of_operators(history: Iterable[Operation], since_s: float = 0.0) -> Iterator[Event]:
-    """Yield an event for each admin request that had not ended by `since_s`. Consecutive equal refusals get one."""
+    """Yield an event for each admin request, such as a join, that ends after `since_s`. Repeated refusals get one."""
     requests = (op for op in history if op.request.access is Access.ADMIN and op.completed_s >= since_s)
     refused = None
     for op in sorted(requests, key=lambda op: op.invoked_s):

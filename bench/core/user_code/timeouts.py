@@ -79,13 +79,13 @@ class _TimedBlock:
         self.is_late = False
 
     def spent_s(self) -> float:
-        """Return the elapsed seconds without stalls, or the CPU time if more: holding the GIL looks like a stall."""
+        """Return the seconds used, without machine stalls. CPU time counts, as holding the GIL looks like a stall."""
         busy_s = min(time.process_time() - self._began_cpu_s, time.monotonic() - self._began_s)
         return max(stalls.awake_s() - self._began_awake_s, busy_s)
 
 
 class _Interrupter:
-    """The state that the main thread, its signal handler and the watchdog share."""
+    """The watchdog loop and the signal handler that raise TimeLimitError in a block that exceeds its limit."""
 
     def __init__(self, seconds: float) -> None:
         self._seconds = seconds

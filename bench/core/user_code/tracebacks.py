@@ -83,7 +83,7 @@ def _source_lines(error: BaseException) -> list[str]:
 
 
 def is_raised_by_user(error: BaseException) -> bool:
-    """Return whether the user's code raised the error, or a library that it called, such as unittest."""
+    """Return whether the error came from the user's code or a library that it called, rather than from the bench."""
     frames = _frames_outside_libraries(error)
     return bool(frames) and _is_user_file(frames[-1].filename)
 
