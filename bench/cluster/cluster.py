@@ -60,7 +60,7 @@ Nodes = TypeVar("Nodes", str, Sequence[str])
 """One node, or a list of nodes. A method returns names in the form in which it got them."""
 
 DEFAULT_TIMEOUT_S = 20.0
-"""Many times the election of any shipped system, so that a busy machine fails no test."""
+"""Many times longer than an election of any shipped system, so that a busy machine fails no test."""
 TRIGGER_WAIT_S = 20.0
 """How long a fault's `with` block waits on exit for the trigger to fire."""
 POLL_S = 0.015
@@ -128,7 +128,6 @@ class Cluster:
         ten_elections_s = 10 * self.plan.settings.node.election_timeout_s
         self.default_timeout_s: Final = default_timeout_s or max(DEFAULT_TIMEOUT_S, ten_elections_s)
         self.background_clients: list[ClientGroup] = []
-        """The client groups that `start_clients` has started."""
         self._exits = contextlib.ExitStack()
         self._processes: dict[str, Process] = {}
         self._client_by_thread: dict[int, int] = {}
@@ -893,7 +892,7 @@ class Cluster:
         self.wait_until(holds, f"{node} is {verb} by {listed(observers or ['another member'])}", timeout_s)
 
     def _late_probes(self, timeout_s: float | None) -> Probes:
-        """Return a sender of writes that wake an idle cluster. They are due only after half of `timeout_s`."""
+        """Return the `Probes` that write to an idle cluster to make it progress, once half of `timeout_s` is over."""
         probes = Probes(self.backend, default_workload(self.backend) if self.supports("single_writes") else None)
         timeout_s = self.default_timeout_s if timeout_s is None else timeout_s
         probes.postpone(timeout_s * self.plan.settings.wait_factor / 2)

@@ -65,7 +65,6 @@ class Nemesis:
         bisect.insort(self._queue, (at_s, action), key=lambda entry: entry[0])
 
     def _pass_time(self, until_s: float) -> None:
-        """Advance to schedule time `until_s`, running each action when it is due."""
         backend = self._backend
         queue = self._queue
         while queue and queue[0][0] <= until_s:
@@ -125,7 +124,7 @@ class Nemesis:
             self._cluster.injector.heal(targets, lambda active: isinstance(active, DamagedFile))
 
     def _halt_simultaneous_kills(self, action: AnyAction) -> None:
-        """If `action` is the first of several kills at one schedule time, freeze all their nodes to die together."""
+        """If `action` is the first of several simultaneous kills, freeze all their nodes so that they stop at once."""
         kills = [other for other in self._case.schedule.faults if isinstance(other, Kill) and not other.during_fsync]
         by_name = [other for other in kills if ROLES.keys().isdisjoint(other.named())]
         together = [other for other in by_name if other.at_s == action.at_s and not other.on]

@@ -1,4 +1,4 @@
-"""`Process`: a node or an application, as a test sees it."""
+"""`Process`: a test's handle on a node or an application, to read its output or wait for its exit."""
 
 import re
 from collections.abc import Callable, Sequence

@@ -32,7 +32,6 @@ class FailFastPolicy:
     find: Callable[[Evidence, float], list[CheckResult]] = lambda *_: []
     """Returns the violations, the worst first. It may assume that there was none before the given time."""
     should_stop: Callable[[Sequence[CheckResult]], bool] = lambda _: False
-    """Returns whether the run stops at these certain violations."""
     announce: Callable[[Evidence, CheckResult], None] = lambda *_: None
     """Called once per certain violation, from any thread, unless that violation stops the run."""
     is_decisive: Callable[[CheckResult], bool] = lambda _: True
@@ -55,7 +54,7 @@ class FailFastMonitor:
         self._announced: list[CheckResult] = []
         self._stop_reason: CheckResult | None = None
         self.open_round: Callable[[], RoundEnded] | None = None
-        """Returns a provisional end record for the current round, on which a failure signature depends."""
+        """Returns a provisional `RoundEnded` for the running round, so that a violation can be attributed to it."""
         self.violations: list[CheckResult] = []
         """The violations found by the last check, the worst first."""
         self.certain: list[CheckResult] = []
@@ -65,7 +64,7 @@ class FailFastMonitor:
         self._policy = policy
 
     def stop(self) -> None:
-        """Wait for a check in progress, and disable further checks."""
+        """Wait for a running check to finish, and disable further checks."""
         with self._lock:
             self._policy = FailFastPolicy()
             self._stop_reason = None

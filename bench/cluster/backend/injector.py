@@ -82,7 +82,7 @@ class Injector:
         return self._on_error is not None and self._on_error(error)
 
     def resolve(self, name: str) -> str:
-        """Turn "leader" or "follower" into a node's name, and return other names as is. Raises NoSuchNodeError."""
+        """Return the node that a name such as "leader" means, or raise NoSuchNodeError. Applications pass unchanged."""
         is_outside = name == CLIENT or name in self._backend.processes.applications
         return name if is_outside else self._backend.resolve(name)
 
@@ -119,7 +119,6 @@ class Injector:
             return [injection for injection in begun if target is None or target in injection.targets]
 
     def waiting(self) -> list[Fault]:
-        """Return the faults whose trigger has not fired yet."""
         armed = (injection for injection in self._injections if injection.fault.on)
         return [injection.fault for injection in armed if not _has_triggered(injection)]
 
@@ -208,7 +207,7 @@ class Injector:
                 self._end(injection, targets)
 
     def nodes_to_heal(self) -> list[str]:
-        """Return all nodes except removed members, or all nodes if the system guarantees that removed ones run on."""
+        """Return the nodes to heal: all but removed members, unless the system guarantees that those keep running."""
         backend = self._backend
         if backend.guarantees.get("removed_nodes") == "keep-running":
             return list(backend.nodes)
@@ -388,7 +387,7 @@ class Injector:
                 raise ValueError(f"there is no link {link}; a link leads from one of {endpoints} to another")
 
     def _check_endpoints(self, fault: Fault, targets: Collection[Target]) -> None:
-        """Raise UserError if a process or disk fault targets the bench's client, or an application that lacks it."""
+        """Raise UserError if the fault targets `CLIENT`, which has no process, or does not work on an application."""
         for target in targets:
             if target == CLIENT:
                 problem = "it has links, but no process of its own; start the program with cluster.spawn"

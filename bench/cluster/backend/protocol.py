@@ -33,7 +33,6 @@ from faults.links import CLIENT
 T = TypeVar("T")
 
 RETRY_RATE = Rate(0.2)
-"""The rate at which `requesting` retries a request."""
 
 
 class ClientGroup(abc.ABC):
@@ -226,7 +225,7 @@ class Backend(abc.ABC):
         self.client_groups: list[ClientGroup] = []
         self.client_numbers = itertools.count()
         self.client_timeouts_s: dict[int, float] = {}
-        """The timeout of each live client that does not use the one in the settings."""
+        """The request timeout of each live client that overrides the default, by client number."""
 
     def received_snapshots(self, node: str) -> int:
         """Return the number of snapshots that the node has received from peers, according to its log or trace."""

@@ -45,7 +45,6 @@ class Lifecycle(Enum):
         return self in (Lifecycle.STARTING, Lifecycle.READY)
 
     def require_open(self) -> None:
-        """Raise ClusterStoppedError unless the stage is STARTING or READY."""
         if not self.is_open:
             raise ClusterStoppedError("the cluster has been stopped and accepts no more requests")
 
@@ -63,7 +62,6 @@ class ClusterState:
     guarantees: Mapping[str, str]
     expected: tuple[Expected, ...] = ()
     without_clients: Collection[str] = ()
-    """The nodes to which no client connects."""
     needs: Collection[str] = ()
     """The capabilities that the run will use."""
     left_out: Collection[str] = ()
@@ -93,7 +91,6 @@ class ClusterState:
         return is_allowed and self.why_unsupported(need) is None
 
     def require(self, *needs: str) -> None:
-        """Raise UnsupportedError if the cluster lacks one of the capabilities."""
         for need in needs:
             if not self.supports(need):
                 raise UnsupportedError(self.why_unsupported(need) or f"the case leaves out {need}")
@@ -111,7 +108,6 @@ class ClusterState:
         return Membership(tuple(self.timeline), list(self.history.admin.values()), self.plan.spares)
 
     def with_clients(self, nodes: Iterable[str]) -> list[str]:
-        """Return the nodes among `nodes` to which clients connect."""
         return [node for node in nodes if node not in self.without_clients]
 
     def record_views(

@@ -37,9 +37,7 @@ from faults.phrases import listed
 POLL_S = 0.05
 """The status poll interval. A shorter one would take CPU from the recovering nodes."""
 REJOIN_INTERVAL_S = 1.0
-"""Interval between requests to correct a member's address."""
 MAX_READERS = 8
-"""Maximum number of concurrent clients per node that send the final reads."""
 OPTIONAL_CAPABILITIES = ("leader", "members", "one_leader", "identical_nodes", "pause", *RESTART_OF_ALL)
 """The capabilities on which the recovery checks depend."""
 
@@ -196,7 +194,6 @@ class RecoveryAttempt:
         return self._stall(summarize(rows), nodes)
 
     def _stall_of_views(self) -> StallError | None:
-        """Return a StallError if the nodes disagree about the members or the leader, or else None."""
         backend = self._backend
         found = differing_views(backend)
         if not found:
@@ -270,7 +267,6 @@ class RecoveryAttempt:
             raise self._stall(f"{listed(down)} exited again after a restart", down)
 
     def _convergence_stall(self) -> StallError:
-        """Return a StallError that says why the members have not converged."""
         backend = self._backend
         statuses = running_statuses(backend)
         if silent := [node for node in backend.membership().members if node in statuses and not statuses[node]]:

@@ -38,7 +38,7 @@ CLUSTER = "the cluster"
 RESTART_OF_ALL = ("kill", "restart", "full_restart")
 """The capabilities required to kill and restart the whole cluster."""
 BROKEN_AFTER_OWN_ERRORS = 3
-"""A function is broken after this many errors unique to it, on nodes in service. One or two may be chance."""
+"""A client function is broken after this many errors that no other function gets. One or two may be chance."""
 BROKEN_AFTER_FAILURES = 20
 """A higher threshold for other failures, which are often legitimate, as when compare-and-sets race."""
 AGREEMENT_S = 3.0
@@ -124,7 +124,6 @@ class RecoveryChecklist:
         """The nodes to which the recovery phase sends requests."""
 
     def rows(self) -> list[ChecklistRow]:
-        """Return the state of each recovery check, with one row per check and subject, such as a node."""
         rows = list(self.service_rows)
         rows += [ChecklistRow(node, RecoveryCheck.RESTART, *self._restart(node)) for node in self.membership.members]
         for node, member_state in self.membership.items():
@@ -490,7 +489,7 @@ def recovery_checks(evidence: Evidence) -> list[ChecklistRow]:
 
 
 def _recovery_operations(began: RecoveryBegan, evidence: Evidence) -> Iterator[Operation]:
-    """Yield the recovery phase's operations except the wake-up writes of `Probes`, which a node may refuse."""
+    """Yield the recovery phase's operations, without the `Probes` writes that only make an idle cluster progress."""
     probes = {probe.client for probe in evidence.records(timeline.Probed)}
     return (op for op in evidence.history if op.client >= began.first_client and op.client not in probes)
 

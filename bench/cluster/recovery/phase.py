@@ -168,7 +168,7 @@ class RecoveryPhase:
         return self._diagnose() if backend.diagnoses or may_be_expected else StallOutcome.GAVE_UP_WITHOUT_RESTART
 
     def _has_lost_data(self) -> bool:
-        """Return whether the workload's final checks report INVALID, so that more waiting cannot help.
+        """Return whether the workload's final checks, such as for lost messages, already report INVALID.
 
         Always false for a workload with single-key reads, which complete whatever value they return.
         """

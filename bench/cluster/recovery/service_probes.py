@@ -58,11 +58,11 @@ class ServiceProbes:
         """Reset the record of served and unserved requests, and from now on ignore those sent before `at_s`."""
         self._began_s = at_s
         self._served_s: dict[tuple[Access, str], float] = {}
-        """The last success, by kind and shard."""
+        """The time of the last successful read and write on each shard."""
         self._unserved_s: dict[tuple[Access, str], dict[tuple[str, ...], float]] = defaultdict(dict)
-        """The test's first unserved request for each object after that success."""
+        """For reads and writes on each shard: when the test first failed on each object since the last success."""
         self._refused_s: dict[tuple[Access, str], float] = {}
-        """The last refusal of a request of the test, by kind and node."""
+        """When each node last refused one of the test's reads, and one of its writes."""
 
     def _on_record(self, record: Record) -> None:
         if isinstance(record, RecoveryBegan | ScenarioEnded):
@@ -88,10 +88,10 @@ class ServiceProbes:
         self._polls = self._polls + 1 if overdue else 0
 
     def wait_past_deadline(self) -> None:
-        """If a test ends in a stall that is an outage at timeout scale 1, wait until it ends or counts at this scale.
+        """If the test ends in a stall, wait until service resumes or the stall is long enough to count as an outage.
 
-        Otherwise the recovery phase would heal the faults first, and a larger timeout scale would turn a failing test
-        into a pass.
+        This applies to stalls that exceed the unscaled deadline. Otherwise the recovery phase would heal the faults
+        first, and a larger ``--timeout-scale`` would turn a failing test into a pass.
         """
         backend = self._backend
         while True:

@@ -99,7 +99,7 @@ class RoundCluster(Cluster):
 
     @contextmanager
     def absence(self, node: str, fault: AnyFault, longest_wait_s: float) -> Iterator[None]:
-        """Keep a node unavailable with `fault` until the block ends or the round needs the node.
+        """Keep `node` unavailable with `fault` until the block ends, or until the round cannot proceed without it.
 
         The round needs it when the other nodes lack a majority, when a request or a fault targets the node, or when a
         wait takes longer than `longest_wait_s`.

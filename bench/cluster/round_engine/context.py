@@ -63,7 +63,7 @@ class CrashPoints:
     chosen: str
     """The syscall pattern chosen for this round. The case stores it, so that a replay uses the same one."""
     tried: Counter[str]
-    """How often this search has begun the round's fault at each point."""
+    """How often the search has injected this round's fault at each syscall pattern."""
     seen: set[str] = field(default_factory=set)
     """The syscall patterns that the node has made during this round."""
 

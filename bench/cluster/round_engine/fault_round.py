@@ -21,7 +21,6 @@ T = TypeVar("T")
 Body = TypeVar("Body", bound=Callable[..., None])
 
 ROUNDS_ATTRIBUTE = "rounds"
-"""The attribute in which a decorated function stores its variants."""
 LAZY_KINDS = (inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction)
 
 
@@ -177,7 +176,6 @@ def _value_for(option: T | Callable[..., T], arguments: Mapping[str, Any]) -> T:
 
 
 def _description_of(function: Callable[..., None]) -> str:
-    """Return the docstring's first line, or else the words of a ``test_`` name. Raises UserError with neither."""
     name = function.__name__
     if summary := inspect.cleandoc(function.__doc__ or "").strip().partition("\n")[0]:
         return summary

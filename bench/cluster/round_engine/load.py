@@ -179,8 +179,6 @@ class Load:
 
 
 class _Mix(NamedTuple):
-    """The kinds of background clients that run."""
-
     slow: bool = True
     fast: bool = True
     read_only: frozenset[str] = frozenset()
@@ -245,7 +243,7 @@ class BackgroundClients:
             self._apply_mix()
 
     def adapt_timeout(self) -> None:
-        """Derive the fast clients' timeout from the recent write latency, and start them with it.
+        """Derive the high-rate clients' request timeout from the recent write latency, and start them with it.
 
         Later calls restart them only if the timeout has halved or doubled. Too short a timeout adds to an overload.
         """

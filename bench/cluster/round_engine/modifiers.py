@@ -20,7 +20,7 @@ ELECTIONS_UNTIL_NEEDED = 3
 """After a wait of this many elections, assume that the round needs the unavailable node."""
 
 Place = Literal["start", "first", "any", "last"]
-"""Where in a case a round runs."""
+"""A round's position in a case: before the nodes start, as the first round, anywhere, or as the last."""
 Wrapper = Callable[[RoundCluster, RoundContext], Iterator[None]]
 
 
@@ -29,7 +29,6 @@ class Modifier(NamedTuple):
     needs: tuple[str, ...]
     weight: int
     places: tuple[Place, ...]
-    """The values of a round's `place` with which this modifier can be combined."""
 
     @property
     def description(self) -> str:

@@ -98,7 +98,6 @@ class RoundRunner:
         clients.all_serve = {write.node for write in writes} == set(clients.nodes)
 
     def _describe_start(self) -> str:
-        """Return the most common error of the writes so far, and each node's status."""
         failed = [op for op in self._backend.history if op.request.access is Access.WRITE and not op.ok]
         errors = Counter(op.reason or "no response" for op in failed)
         facts = [f"most common error: {error}" for error, _ in errors.most_common(1)]
@@ -134,7 +133,6 @@ class RoundRunner:
 
     @property
     def _verdict(self) -> Verdict | None:
-        """The verdict of the worst violation so far, if there is one."""
         return next((violation.verdict for violation in self._fail_fast.violations), None)
 
     # The decisions that a subclass may override
