@@ -2,8 +2,6 @@
 
 A round injects faults and waits for states, and the usual checks give the verdict (docs/guides/rounds.md). The rounds
 use only `bench.api`, so any of them can be copied into a file of your own.
-
-Each module has the rounds of one topic. `observations` has helpers that check a round's precondition.
 """
 
 from bench.cluster.round_engine.fault_round import Round, gather

@@ -8,7 +8,6 @@ HARMS = {
     "slow_disk": ["cut", "slow_disk", "power_loss"],
     "failed_fsync": ["cut", "failed_fsync", "power_loss", "kill"],
 }
-"""The variants of `weakest_majority`, and what they need."""
 
 
 @fault_round(sources="Galera's lost updates", weight=8, nodes=1, place="first")

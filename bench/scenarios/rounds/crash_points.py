@@ -37,14 +37,14 @@ RISKY_CHANCE = 0.6
 """The probability of choosing a syscall that destroys or replaces old state. Below 1, so later ones are tried too."""
 CHANCE_PER_TRIED_POINT = 0.04
 MAX_OTHER_CHANCE = 0.2
-"""Other syscalls are frequent and come earlier, so their probability starts at 0 and grows with each point tried."""
+"""The highest probability of choosing any other syscall. Those are frequent and early, so it grows from 0."""
 IDLE_S = 0.4
 """A snapshot counts as installed once the node has made no file syscall other than syncs for this long."""
 TWO_COMPACTIONS = 2.2
 """Enough writes for two compactions, wherever the last one was. The second removes the files of the first."""
 
 ChangeFiles = Callable[[Callable[[], bool]], None]
-"""Makes a node change its files, until the given condition holds or the phase is over."""
+"""A function that makes a node change its files, and may return early once the given condition holds."""
 
 
 class CrashPointTrigger:

@@ -31,7 +31,6 @@ def highest_term(cluster: Cluster, nodes: Collection[str]) -> int:
 
 
 def requests_to(cluster: Cluster, nodes: Collection[str], since_s: float) -> list[Operation]:
-    """Return the client and admin operations sent to these nodes since `since_s`."""
     return [op for op in cluster.history if op.invoked_s >= since_s and op.node in nodes]
 
 
@@ -54,7 +53,6 @@ def unrefused_requests(cluster: Cluster, node: str, since_s: float) -> list[Oper
 
 
 def file_syscalls(context: RoundContext, nodes: Collection[str], since_s: float) -> list[FileSyscall]:
-    """Return the file syscalls of these nodes since `since_s`."""
     return [call for at_s, node, call in context.file_syscalls if at_s >= since_s and node in nodes]
 
 

@@ -12,9 +12,9 @@ from bench.core.schedule import Admin, AnyAction
 from faults import kinds
 
 LENGTH = 6.0
-"""The length of the burst, in failovers of the system under test."""
+"""The length of the burst of faults, as a multiple of the system's failover time."""
 DURATIONS = (0.2, 0.4, 0.8, 1.5, 2.5, 4.0)
-"""The durations of a fault, in failovers."""
+"""The possible durations of a fault, as multiples of the system's failover time."""
 FAULT_COUNTS = (8, 14, 24)
 SHARE_OF_KINDS = 0.3
 """A burst omits most kinds, because some hide the effect of others: a kill clears a stuck connection."""

@@ -322,5 +322,4 @@ def _docstring(paragraphs: Sequence[str]) -> str:
 
 
 def _names_in(source: str, use: type[ast.Load | ast.Store]) -> set[str]:
-    """Return the variable names that `source` reads (`ast.Load`) or assigns (`ast.Store`)."""
     return {node.id for node in ast.walk(ast.parse(source)) if isinstance(node, ast.Name) and isinstance(node.ctx, use)}
