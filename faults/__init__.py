@@ -13,7 +13,6 @@ Modules
   `syscalls` (the interceptor) and `disk` (power loss and damage). `bench.backends.live` implements the interfaces with
   them.
 * `host`: the few things that differ between Linux and other systems, such as macOS.
-* Support: `install`, `arguments`, `errors`, `phrases`, `stalls`, `unpatched`.
 
 Effects on TCP
 --------------

@@ -52,7 +52,6 @@ class ActiveFaults(Generic[T, S]):
             raise
 
     def remove(self, targets: Sequence[T], effect: S) -> None:
-        """Remove an effect that `add` has added."""
         self._change(targets, lambda effects: effects.remove(effect))
 
     @contextlib.contextmanager

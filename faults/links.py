@@ -210,7 +210,6 @@ class LinkState:
 
 
 def _probability_of_either(p: float, q: float) -> float:
-    """Return the probability that at least one of two independent events occurs."""
     return p + q - p * q
 
 
@@ -228,7 +227,6 @@ def peer_links(nodes: Iterable[str]) -> tuple[Link, ...]:
 
 
 def client_links(nodes: Iterable[str]) -> tuple[Link, ...]:
-    """Return the link from `CLIENT` to each of `nodes`."""
     return tuple(Link(CLIENT, node) for node in nodes)
 
 

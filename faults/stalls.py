@@ -19,9 +19,9 @@ from faults.unpatched import time
 T = TypeVar("T")
 
 TICK_S = 0.05
-"""The interval between two readings. This much of a stall still counts."""
+"""The interval between two readings of the clock. This much of each stall still counts towards deadlines."""
 MIN_STALL_S = 1.0
-"""Shorter gaps are common on a busy machine, and every deadline allows for them."""
+"""The shortest gap that counts as a stall. Shorter ones are common on a busy machine, and deadlines allow for them."""
 
 
 class StallPeriod(NamedTuple):

@@ -11,7 +11,7 @@ from faults.nodes import Damage
 
 
 class DamagedRange(NamedTuple):
-    """The damaged bytes of a file. `file` is relative to the folder."""
+    """The damaged bytes of a file. `file` is relative to the node's data folder."""
 
     file: str
     offset: int

@@ -12,7 +12,7 @@ from faults.disk.tracked_file import TrackedFile, writable
 Inode = tuple[int, int]
 """Device and inode number."""
 Tree = dict[Path, Inode]
-"""Regular files and folders, each folder before its content."""
+"""The inode of each regular file and folder in a directory tree, each folder before its content."""
 Listings = Mapping[Inode, Mapping[str, Inode]]
 """The entries of each folder at its last sync."""
 
@@ -79,7 +79,6 @@ def rebuild(current: Tree, wanted: Tree, files: Mapping[Inode, TrackedFile]) -> 
 
 
 def remove(path: Path) -> None:
-    """Remove a file or a whole folder, if it exists."""
     if not os.path.lexists(path):
         return
     with writable(path.parent):

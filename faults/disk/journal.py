@@ -26,7 +26,7 @@ from faults.unpatched import time
 COMMIT_NS = 5 * 10**9
 """ext4's default interval between commits."""
 MAX_CHANGES = 256
-"""Older changes count as committed, because each may hold a removed file open."""
+"""The limit on uncommitted changes, because each may hold a removed file open. Older ones count as committed."""
 LATE_COMMIT_CHANCE = 0.25
 """The probability that the timer or another program commits more changes just before a power loss."""
 CLOCK_REALTIME_COARSE = 5

@@ -23,7 +23,7 @@ STAT_BLOCK_BYTES = 512
 WHOLE_FILE = range(1 << 62)
 """The span of a sync that has no range. Compare it by identity."""
 SMALL_BYTES = 64 << 10
-"""Copying a file of this size costs less than looking for its holes."""
+"""The size up to which copying a whole file costs less than looking for its holes."""
 ZEROS = bytes(CHUNK_BYTES)
 CACHESTAT = 451
 """The syscall number of cachestat(2) on all architectures (Linux 6.5)."""
@@ -108,14 +108,12 @@ class TrackedFile:
         return old[:start].ljust(start, b"\0") + new + old[stop:]
 
     def _store_chunk(self, content: bytes, base: int, file: ChunkFile) -> StoredChunk:
-        """Store `content` in `file` and return its chunk. Reuse the chunk saved for offset `base` if it is equal."""
         old = self._chunks.get(base)
         if isinstance(old, StoredChunk) and len(old) == len(content) and old[:] == content:
             return old
         return file.store(content)
 
     def adopt_synced_content(self, other: TrackedFile) -> None:
-        """Replace this file's saved synced content with the content saved in `other`."""
         self.size = other.size
         self._synced_mtime_ns = other._synced_mtime_ns
         self._chunks = other._chunks
@@ -259,7 +257,6 @@ def round_up(size: int, unit: int) -> int:
 
 
 def _count_differences(first: bytes, second: bytes) -> int:
-    """Return the number of positions at which two equally long byte strings differ."""
     xor = int.from_bytes(first) ^ int.from_bytes(second)
     return len(first) - xor.to_bytes(len(first)).count(0)
 

@@ -9,7 +9,7 @@ MOUNT = Path("/sys/fs/cgroup")
 
 
 class Quota(NamedTuple):
-    """The limit of one group, and the totals of all its processes."""
+    """The CPU limit of one cgroup, and the CPU time that its processes have used so far."""
 
     cores: float
     used_s: float
@@ -18,7 +18,7 @@ class Quota(NamedTuple):
 
 
 def quotas() -> dict[Path, Quota]:
-    """Return the quota of this process's group and of each ancestor that has one. All of them apply."""
+    """Return the CPU quota of this process's cgroup and of each ancestor that has one. All of them apply."""
     found = {}
     for line in _read(MEMBERSHIP).splitlines():
         _, controllers, path = line.split(":", 2)

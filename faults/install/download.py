@@ -94,7 +94,6 @@ def installed_server() -> Path:
 
 
 def _verify(path: Path) -> Path:
-    """Return the path if it is a working, recent toxiproxy-server. Otherwise raise UnavailableError."""
     try:
         output = go_build.run([str(path), "-version"], os.environ, path.parent, timeout_s=VERSION_TIMEOUT_S)
     except UnavailableError as error:
@@ -130,7 +129,6 @@ def _download(target: Path, report: ReportProgress) -> None:
 
 
 def _checksum_of(asset: str, checksums: str) -> str:
-    """Return the asset's checksum from ``CHECKSUM  NAME`` lines, or raise UnavailableError if it is not listed."""
     for line in checksums.splitlines():
         words = line.split()
         if words[1:] == [asset]:

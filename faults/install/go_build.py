@@ -72,7 +72,7 @@ class Recipe:
     binary: str
     """The name of the resulting binary in GOBIN."""
     files: Mapping[str, str] = field(default_factory=dict)
-    """The contents of that folder, by file name."""
+    """The files to create in the build folder: their text by name."""
 
 
 Installer = Callable[[ReportProgress], None]

@@ -3,12 +3,6 @@
 A fault is data: schedules, the timeline and the control API store and send it as JSON. Its class says how it begins and
 ends, and how reports describe it. Its row in the table `KINDS` says where it works and how the bench treats it.
 
-* `base`: `Fault`, which states what all faults have in common, and the `Trigger` at which one can begin.
-* `nodes`: faults of processes, disks, clocks and addresses.
-* `links`: faults of the network.
-* `mechanisms`: the interfaces on which a fault acts. `bench.backends.live` and `bench.backends.simulated` implement
-  them.
-
 Adding a fault
 --------------
 1. Write its class in `nodes` (a `NodeFault`) or in `links` (an `OnLinks`, which also needs `BEGAN`).
@@ -104,7 +98,7 @@ class Kind(NamedTuple):
     on_applications: bool = False
     """Whether it can target an application's process. Disk faults cannot: the bench tracks only the nodes' files."""
     is_basic: bool = False
-    """Whether it must hit at least once for a search to be VALID, if the chosen rounds inject it."""
+    """Whether a search that injects this fault is VALID only if the fault had an effect at least once."""
 
 
 NO_FILES = "a simulated disk has no files"

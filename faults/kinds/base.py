@@ -37,7 +37,10 @@ NODE = "node"
 
 
 def combined_hits(each: Iterable[Hits | None]) -> Hits | None:
-    """Sum what a fault affected on each target, with the worst reason for having no effect. None if all are None."""
+    """Sum what a fault has affected on its targets. Return None if none of them has a count.
+
+    If the fault had no effect on some target, the sum keeps the reason, preferably one that is not `by_chance`.
+    """
     counted = [hits for hits in each if hits is not None]
     if not counted:
         return None

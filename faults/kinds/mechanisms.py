@@ -22,7 +22,7 @@ class Hits(NamedTuple):
     missed: str = ""
     """Why the fault could not have had its effect, and what to change. Empty if it could."""
     by_chance: bool = False
-    """Whether it missed only because nothing happened meanwhile. In a random schedule, that is normal."""
+    """Whether the fault had no effect only because nothing happened meanwhile, as is normal in a random schedule."""
 
 
 class Launch(NamedTuple):
@@ -129,7 +129,7 @@ class Processes(abc.ABC):
         """Wait until nodes that are exiting are gone. Record signals from the user, such as a kill -9, as faults."""
 
     def supervised(self) -> AbstractContextManager[None]:
-        """Restart live nodes that crash during the block. Outside it, a crash ends a wait with NodeCrashedError."""
+        """During the block, restart real nodes that crash. Outside it, a crash makes waits raise NodeCrashedError."""
         return nullcontext()
 
     @abc.abstractmethod
@@ -249,7 +249,6 @@ class Links(abc.ABC):
         return []
 
     def link_proxies(self) -> list[LinkProxy]:
-        """Return the proxies of all links in Toxiproxy."""
         raise NotImplementedError
 
     def ports_on(self, link: Link) -> list[str]:

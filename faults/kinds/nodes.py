@@ -307,7 +307,7 @@ class Pause(NodeFault, frozen=True):
 
 
 class DiskFault(NodeFault, frozen=True):
-    """A fault on the disk syscalls of a running node. Its hits are the affected syscalls."""
+    """The base class of faults that delay or fail a running node's disk syscalls, and count the affected calls."""
 
     node: Name
 

@@ -16,16 +16,16 @@ from faults.network.toxiproxy import ToxiproxyServer
 from faults.unpatched import time
 
 BACKLOG_BYTES = 1 << 16
-"""The smallest backlog. Fewer bytes always fit into a socket buffer."""
+"""The number of undelivered bytes from which a stream has a backlog. Fewer always fit into a socket buffer."""
 PROGRESS_BYTES = 1 << 19
 PROGRESS_S = 1.0
-"""A receiver that reads less in this time counts as stuck. A full socket must send a megabyte to wake Toxiproxy."""
+"""The time in which a receiver must read `PROGRESS_BYTES`. A full socket must send a megabyte to wake Toxiproxy."""
 OVERDUE_S = 5
 """How long a receiver may keep getting bytes under outdated toxics before that is reported as a failure."""
 SHORTEST_DELAY_MS = 1
 
 Stream = tuple[Route, int]
-"""A route, and an index into its `Streams`."""
+"""One direction of a proxy: its route, and 0 for upstream or 1 for downstream."""
 
 
 @dataclass

@@ -78,7 +78,6 @@ class DatagramRelay:
             listener.sendto(datagram, sender)
 
     def _socket_for(self, route: Route, listener: socket.socket, sender: Address) -> socket.socket:
-        """Return the socket that forwards this sender's datagrams to the route's target, creating it if necessary."""
         if (route, sender) not in self._onward:
             if len(self._onward) >= MAX_SENDERS:
                 _, idle = self._onward.popitem(last=False)

@@ -60,7 +60,7 @@ class _ProxySocket:
     stalls_s: float | None = None
     """The time from which this socket drops packets too, if only the other direction is cut."""
     strands: int = 0
-    """The number of faults that have stranded the connection."""
+    """The number of `Strand` faults that keep the connection silent."""
     is_reset: bool = False
     """Whether an RST waits for the cut to heal."""
 
@@ -138,7 +138,7 @@ class Firewall:
             self._release()
 
     def stand_in_for(self, routes: Collection[Route]) -> None:
-        """Make the disabled proxies of `routes`, and no others, drop connection attempts, by listening in their place.
+        """Listen on the ports of these disabled proxies and drop connection attempts. Stop doing so for other routes.
 
         An enabled proxy would pass connections until its listener drops them. Raises ToxiproxyError for a taken port.
         """

@@ -291,7 +291,7 @@ class ToxiproxyNetwork:
                 self._call_with_restart(self._apply)
 
     def admits(self, port: int) -> bool:
-        """Update the proxy on `port` before a connect. Return False to refuse it, as the target does not listen.
+        """Update the proxy on `port` just before a node connects. Return False if the connection must be refused.
 
         Running nodes open and close ports, and the next poll can come too late. In Galera, a peer connects as soon as
         a port opens. ZooKeeper listens for followers only while it leads, and they retry a refused connection but not
@@ -361,7 +361,6 @@ class ToxiproxyNetwork:
         return self._down != was_down or self._closed != was_closed
 
     def _poll_queues(self) -> bool:
-        """Unmark the routes whose target no longer has a full accept queue. Return whether there were any."""
         was_full = self._queue_full
         queues = {route: accept_queue(route.upstream) for route in was_full}
         self._queue_full = frozenset(route for route, queue in queues.items() if queue and not queue.room)
@@ -484,7 +483,6 @@ class ToxiproxyNetwork:
 
 
 def _links_of(routes: Collection[Route]) -> list[Link]:
-    """Return the links of the routes, followed by their reverse links, without duplicates."""
     return list(dict.fromkeys([*(route.link for route in routes), *(route.link.reverse for route in routes)]))
 
 

@@ -75,8 +75,6 @@ HOST_SLICE: Mapping[int, slice] = {socket.AF_INET: slice(4, 8), socket.AF_INET6:
 
 
 class SocketAddress(NamedTuple):
-    """The address of a socket."""
-
     protocol: str
     """As the kernel names it, such as TCP, UDP or UNIX."""
     host: str
@@ -278,7 +276,6 @@ def _unix_sockets_in_table(owners: Mapping[str, int]) -> Iterator[OpenSocket]:
 
 
 def _table_lines(protocol: str) -> Iterator[str]:
-    """Yield the lines of the protocol's tables in /proc/net, for IPv4 and IPv6."""
     for version in ("", "6"):
         table = Path(f"/proc/net/{protocol.lower()}{version}")
         if table.exists():
@@ -390,7 +387,6 @@ def _port_filter(ports: Collection[int]) -> bytes:
 
 
 def _messages(kernel: socket.socket) -> Iterator[bytes]:
-    """Yield the netlink messages of one response."""
     while True:
         data = kernel.recv(RECV_BYTES)
         offset = 0

@@ -70,14 +70,17 @@ ProxyCall = Callable[[], object]
 
 
 class ProxyChange(NamedTuple):
-    """A state transition of one proxy, in three steps: `released_holds`, `cut_calls` and `remaining_calls`."""
+    """The Toxiproxy API calls that take one proxy from the faults `previous` to `wanted`.
+
+    Apply them in this order: `released_holds`, `cut_calls`, `remaining_calls`.
+    """
 
     proxy: Any
     previous: Streams
     wanted: Streams
 
     def released_holds(self) -> list[str]:
-        """Return the names of the hold toxics to remove. Let their bytes drain before the `remaining_calls`.
+        """Return the toxic names of the HOLD cuts that end. Let their bytes drain before the `remaining_calls`.
 
         A program may have closed the held connection. Toxiproxy can clean it up only between two calls, and
         deadlocks if it removes the next toxic in the chain before that.
@@ -283,7 +286,6 @@ class Toxics:
             self._finish(server, [changes[route] for route in server.routes if route in changes])
 
     def _release_held(self, changes: Mapping[Route, ProxyChange]) -> None:
-        """Remove the toxics of the HOLD cuts that end, and wait `DELIVERY_S` for the buffered bytes to drain."""
         has_released = False
         for route, change in changes.items():
             for toxic in change.released_holds():
@@ -389,7 +391,6 @@ def _name_of(toxic: LinkToxic, stream: str) -> str:
 
 
 def _parse_toxic(route: Route, name: str, **toxic: Any) -> Toxic:
-    """Convert a toxic from Toxiproxy's JSON into a `Toxic` fault on the route's link."""
     return Toxic(
         links=(route.link,),
         type=toxic["type"],

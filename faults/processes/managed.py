@@ -46,9 +46,9 @@ STOP_DEADLINE_S = 20.0
 """The time for a graceful stop or a pause. A leader of etcd can take 12 s to stop."""
 POLL_S = 0.001
 RESUME_EVERY_S = 1.0
-"""A breakpoint can stop a program on its way out, so a graceful stop resumes it repeatedly."""
+"""The interval at which a graceful stop sends SIGCONT, because a breakpoint can stop a program on its way out."""
 HELPER_AGE_S = 2.0
-"""A younger descendant counts as just forked. `kill -9 PID` would leave it running."""
+"""The age below which a descendant counts as a just-forked helper, which `kill -9 PID` would leave running."""
 WRAPPER_EXIT_S = 2.0
 """The time in which a wrapper exits after its child, if it does."""
 TREE_AGE_S = 0.5

@@ -50,7 +50,7 @@ def _spawn_interpreter(program: bytes, argv: Sequence[str], descriptors: Sequenc
 
 
 def _preparation_data(_name: str) -> dict[str, Path]:
-    """Pass only the working folder to a child. Importing pytest's main script there takes longer than a start."""
+    """Return a child's start-up data: only the working folder, because importing pytest's main script there is slow."""
     return {"dir": Path.cwd()}
 
 

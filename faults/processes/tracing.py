@@ -75,7 +75,7 @@ def call_prctl(pid: int, option: int, value: int) -> None:
 
 
 def _wait_for_stop(pid: int, pending: list[int]) -> None:
-    """Wait until the tracee stops. If a signal of its own was the cause, add that to `pending`."""
+    """Wait until the traced process stops. If a signal meant for the process stopped it, add that to `pending`."""
     _, status = os.waitpid(pid, WALL)
     if not os.WIFSTOPPED(status):
         raise ProcessLookupError(f"process {pid} has exited")
@@ -85,7 +85,6 @@ def _wait_for_stop(pid: int, pending: list[int]) -> None:
 
 
 def _find_syscall(pid: int) -> int:
-    """Return the address of a `syscall` instruction in the process."""
     vdso = proc.vdso(pid)
     with Path(f"/proc/{pid}/mem").open("rb", buffering=0) as memory:
         return vdso.start + os.pread(memory.fileno(), len(vdso), vdso.start).index(SYSCALL)

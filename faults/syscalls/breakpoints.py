@@ -55,7 +55,7 @@ class Breakpoint:
         return self.after
 
     def wait(self) -> bool:
-        """Wait until the process has stopped. Return False if it has died, or has given up the call."""
+        """Wait until the process stops at the breakpoint. Return False if it died or its syscall was interrupted."""
         self._is_decided.wait(GIVE_UP_S)
         with self._lock:
             self._is_decided.set()

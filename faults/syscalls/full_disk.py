@@ -112,7 +112,6 @@ class DiskSpace:
         return not path.exists() and path.parent.exists()
 
     def _is_on_disk(self, path: Path) -> bool:
-        """Return whether the path is in the data folder, and is not one of the exempt logs."""
         return path.is_relative_to(self._data) and not any(fnmatchcase(str(path), log) for log in self._logs)
 
 

@@ -191,7 +191,6 @@ class SyscallInterceptor:
                 os.close(listener)
 
     def _handle_calls(self, listener: int) -> None:
-        """Handle calls until the last intercepted process exits or the interceptor is closed."""
         seccomp.enable_sync_wakeups(listener)
         poller = select.poll()
         poller.register(listener, select.POLLIN)
@@ -356,7 +355,6 @@ class SyscallInterceptor:
             self.destinations.add(destination)
 
     def _redirected(self, call: Syscall, protocol: str, sockaddr: bytes) -> bytes:
-        """Return the proxy's sockaddr for a `connect` to a peer, or `sockaddr` unchanged for any other destination."""
         if protocol == "TCP":
             return redirect_sockaddr(sockaddr, self._dial)
         if protocol == "UDP" and self._datagram_dial and not has_own_udp_port(call.thread, call.arguments[0]):
@@ -364,7 +362,6 @@ class SyscallInterceptor:
         return sockaddr
 
     def _admit(self, call: Syscall, port: int) -> None:
-        """Note the `port` of a new TCP connection. Raises ConnectionRefusedError if `admits` rejects it."""
         if not self.admits(port):
             raise ConnectionRefusedError
         descriptor = call.arguments[0]

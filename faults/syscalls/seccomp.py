@@ -142,7 +142,7 @@ SIGNAL_CALLS: Mapping[str, int] = {
 }
 """The calls that send a signal, with the index of the argument that has its number."""
 STOP_SIGNALS = (signal.SIGKILL, signal.SIGTERM, signal.SIGINT, signal.SIGSTOP)
-"""The only signals for which those calls are intercepted. Go sends itself SIGURG all the time."""
+"""The only signals for which `SIGNAL_CALLS` are intercepted. Go sends itself SIGURG all the time."""
 
 PR_SET_NO_NEW_PRIVS = 38
 SECCOMP_SET_MODE_FILTER = 1
@@ -247,7 +247,6 @@ class Syscall(NamedTuple):
         return self.descriptor_path(self.arguments[0])
 
     def descriptor_path(self, descriptor: int) -> Path:
-        """Return the /proc/PID/fd path of the calling process's `descriptor`."""
         return Path(f"/proc/{self.thread}/fd/{descriptor & INT_MASK}")
 
     def descriptors_folder(self) -> Path:
@@ -274,7 +273,6 @@ class Syscall(NamedTuple):
         return self.descriptor_path(folder) / name
 
     def open_flags(self) -> int:
-        """Return the flags of `creat`, `open`, `openat` or `openat2`."""
         if self.name == "creat":
             return os.O_CREAT | os.O_TRUNC
         if self.name == "open":
@@ -308,7 +306,6 @@ class Syscall(NamedTuple):
         return data
 
     def write_memory(self, pointer: int, data: bytes) -> None:
-        """Overwrite a part of the caller's memory."""
         with Path(f"/proc/{self.thread}/mem").open("r+b", buffering=0) as memory:
             os.pwrite(memory.fileno(), data, pointer)
 
@@ -335,7 +332,6 @@ def build_filter(*, allocations: bool, datagrams: bool) -> bytes:
 
 
 def _filter_for(name: str, *, allocations: bool, datagrams: bool) -> list[Instruction]:
-    """Return the BPF code that intercepts or allows the syscall `name`, depending on its arguments."""
     if allocations and name in ALLOCATING_CALLS:
         return [RETURN_NOTIFY]
     if name in FLAG_CONDITIONS:
@@ -382,7 +378,10 @@ def is_always_intercepted(call: Syscall) -> bool:
 
 
 def install(code: bytes) -> int:
-    """Apply the filter `code` to this thread and its future children. Return a listener, or raise OSError."""
+    """Apply the BPF filter `code` to this thread and its future children. Raises OSError.
+
+    Returns the listener: the descriptor from which `receive` reads the intercepted calls.
+    """
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) != 0:
         raise OSError(ctypes.get_errno(), "prctl(PR_SET_NO_NEW_PRIVS) failed")
