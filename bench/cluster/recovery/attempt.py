@@ -51,7 +51,7 @@ class StallError(WaitTimeoutError):
 
 
 def new_recovery(backend: Backend, workload: Workload, *, precedes_restart: bool = False) -> RecoveryBegan:
-    """Return the record of a recovery phase that begins now. With `precedes_restart`, all nodes restart after it."""
+    """Return the start record of a recovery phase. With `precedes_restart`, a full restart follows the phase."""
     lacks = [need for need in OPTIONAL_CAPABILITIES if not backend.supports(need)]
     if not all(map(backend.supports, workload.needs)):
         lacks.append("workload")
