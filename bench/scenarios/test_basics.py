@@ -11,11 +11,10 @@ import pytest
 from bench.api import Cluster, Mode, cuts
 
 WRITES = ("workload", "single_writes", "leader")
-"""The needs of a scenario that sends writes of the system's workload to the leader."""
 MANY = 30
 """Enough writes that several are in flight when the next fault begins."""
 MAX_NAMES = 100
-"""Enough names that one of them belongs to any of a few shards."""
+"""The number of keys to try for one that a given node leads. This is enough for a system with a few shards."""
 
 
 @pytest.mark.cluster(needs=WRITES)

@@ -109,7 +109,7 @@ def with_known_leader(record: UserCommand, evidence: Evidence, known_s: float) -
 
 
 def _never_fired(record: UserCommand, evidence: Evidence) -> bool:
-    """Return whether the command armed a fault that was cancelled before its trigger."""
+    """Return whether the command set up a fault to begin at a trigger, and that trigger never fired."""
     armed = {fault.number for fault in evidence.records(FaultArmed) if record.since_s <= fault.at_s <= record.at_s}
     ends = (end for end in evidence.records(FaultEnded) if end.number in armed and end.targets)
     return any(end.hits and end.hits.missed for end in ends)
@@ -180,7 +180,7 @@ class _Derivation:
         self._singled_out: set[str] = set()
         """The nodes that differ from the others, because they have led or have had a fault of their own."""
         self._rivals: set[str] = set()
-        """The singled-out nodes that could have won the last election. On replay, one of them may be the leader."""
+        """The previously faulty or leading nodes that could have won the last election. On replay, one may win it."""
         self._aliases_at_faults: list[dict[str, str]] = []
         """The aliases of each fault's nodes when it began, for all faults since the cluster was last healthy."""
         self._load: steps.StartClients | None = None
@@ -283,7 +283,7 @@ class _Derivation:
             self._steps.append(steps.Wait(round(pause_s, 1), writes=self._write_count(record, faults, pause_s)))
 
     def _write_count(self, record: UserCommand, faults: _Faults, pause_s: float) -> int:
-        """Return how many background writes a replay must await before the command `record`, or 0 without load."""
+        """Return how many background writes the replayed pause before `record` must wait for, or 0 without clients."""
         if self._load is None or not any(map(faults.is_unaffected, self._plan.members)):
             return 0
         made = sum(self._previous.at_s <= op.invoked_s and op.completed_s <= record.since_s for op in self._writes)
@@ -432,7 +432,6 @@ class _NodeAliases:
 
 
 def _renamed(step: Step, rename: Callable[[str], str]) -> Step:
-    """Return the step with `rename` applied to each node that it refers to."""
     match step:
         case steps.Inject():
             return replace(step, fault=step.fault.renamed(rename))
