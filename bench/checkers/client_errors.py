@@ -60,6 +60,5 @@ def _last_attempts(operations: Iterable[Operation], result: CheckResult) -> Iter
 
 
 def _unreadable_statuses(evidence: Evidence, at_s: float) -> Iterator[tuple[str, str]]:
-    """Yield each node whose status was unreadable at this time, with the error."""
     last = {record.node: record for record in evidence.records(StatusUnreadable) if record.at_s <= at_s}
     return ((node, record.reason) for node, record in last.items() if record.reason)

@@ -29,7 +29,6 @@ from faults.phrases import counted, times
 
 CHECK = "no_node_crashes"
 MAX_DETAILS_OF_REPEATS = 10
-"""The limit on detail lines that repeats of a crash add to its result."""
 
 
 def no_node_crashes(evidence: Evidence) -> list[CheckResult]:
@@ -100,7 +99,6 @@ def _crash(events: list[Logged | Exit], evidence: Evidence) -> CheckResult:
 
 
 def _panic_result(panics: list[Logged], last: Logged | Exit) -> CheckResult:
-    """Return a CRASH that is named after the first of the `panics`. `last` is the exit, or else the last panic."""
     first, *others = [message_of(panic.line) for panic in panics]
     phrase = f"logged: {first}"
     if isinstance(last, Exit):
@@ -111,7 +109,6 @@ def _panic_result(panics: list[Logged], last: Logged | Exit) -> CheckResult:
 
 
 def _exit_result(exited: Exit) -> CheckResult:
-    """Return the CRASH for an exit without a panic, named after its status and the last error that it logged."""
     name, phrase = _describe_exit(exited)
     if exit_status(exited) is None:  # The phrase already has the exception of a simulated node.
         return _result(exited, name, phrase)

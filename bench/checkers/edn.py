@@ -148,7 +148,6 @@ def _values(tokens: Iterator[tuple[int, str]], opened_at: int, bracket: str, dep
 
 
 def _operand(tokens: Iterator[tuple[int, str]], line: int, prefix: str, depth: int) -> Any:
-    """Consume and return the value after `prefix`, such as a tag. Raises UserError if there is none."""
     for _, value in _values(tokens, line, "", depth + 1):
         return value
     raise error_at_line(line, f"the history ends after {prefix}")

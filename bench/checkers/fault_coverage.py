@@ -41,11 +41,9 @@ MAX_LOSSES_SHOWN = 3
 GAPS_PER_ROUND = 3
 """The search for the longest outage looks only at the longest gaps, because a run has a gap for every write."""
 REAL_PARTITIONS = "real partitions"
-"""The `check` of the result for a run whose cuts dropped no packets."""
 PRECONDITION_NOT_MET = "precondition not met"
-"""The `rule` of the result for a round that never met its precondition."""
 UNCOUNTED = Hits(1, NODE)
-"""The hits of a fault that keeps no count, because it always affects its node."""
+"""The hit count of a fault that keeps none, such as a kill, because it always affects its node."""
 UNCOUNTED_REFUSALS = "; the bench cannot count refused connections of your own driver, so connect before the cut"
 
 
@@ -149,7 +147,7 @@ def round_results(evidence: Evidence) -> list[RoundResult]:
 
 
 def _missed_upgrade(evidence: Evidence, *, allows_chance: bool) -> str:
-    """Describe an upgrade that changed nothing or, unless `allows_chance`, was never started. Else return ""."""
+    """Return a message if a version change had no effect, or else "". `allows_chance` permits an unused version."""
     running: dict[str, str] = {}
     wanted: dict[str, str] = {}
     for record in evidence.timeline:

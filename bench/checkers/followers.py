@@ -12,7 +12,10 @@ from bench.core.timeline import FaultBegan, RecoveryFinished, Started, Status, S
 CONCURRENT_S = 0.25
 """Two nodes that serve one object within this time count as serving concurrently. A failover takes longer."""
 STARTUP_CHANGES_PER_NODE = 2
-"""A new cluster may change its leader more than once, so it needs this many changes of the serving node per node."""
+"""In a new cluster, followers count as serving only if the serving node changed this many times per node.
+
+Fewer changes may be elections, because a new cluster can change its leader more than once.
+"""
 
 
 def followers_serve(refused: Operation, evidence: Evidence, healed_s: float) -> bool:
@@ -52,7 +55,7 @@ def _fault_free_intervals(evidence: Evidence, healed_s: float) -> Iterator[tuple
 
 
 def _served_concurrently(served: Sequence[Operation], node_count: int, *, is_new_cluster: bool) -> bool:
-    """Return whether the serving node changed more often or faster than failovers can explain.
+    """Return whether followers serve too: the serving node changed more often or faster than failovers explain.
 
     This is the only evidence in a system that reports no leader.
     """

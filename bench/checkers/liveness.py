@@ -68,13 +68,11 @@ WAIT_SHARE = 0.05
 STALL_SHARE = 0.2
 """The fraction by which each machine stall extends the deadline, to allow for an election."""
 MAX_RESPONSES = 4
-"""The number of distinct responses that a result lists for each node."""
 DURATION = re.compile(r" after [\d.]+ s")
 """The part of an error that differs between otherwise equal responses."""
 LIMIT_MARGIN = 1.2
 """A suggested `outage` limit is this much longer than the outage, because the next one may last a little longer."""
 LIMIT_STEP_S = 10
-"""A suggested limit is rounded up to a multiple of this."""
 ACCESSES = (Access.WRITE, Access.LINEARIZABLE_READ)
 """The kinds of request that must make progress."""
 OUTAGES_OF_STALLS: dict[StallOutcome | None, tuple[str, str]] = {
@@ -254,7 +252,7 @@ def _verified_phrase(evidence: Evidence) -> str:
 def _is_proven_by_requests(ended: RecoveryFinished, stall: Stall, evidence: Evidence) -> bool:
     """Return whether a missed recovery deadline is a real outage: requests were being sent, or a node was down.
 
-    In a system without data, the queries for the views are the requests.
+    A system without a workload always counts, because its status polls are the requests.
     """
     if is_without_data(evidence):
         return True
@@ -366,7 +364,7 @@ def _responses(outage: Outage, evidence: Evidence) -> Iterator[str]:
 
 
 def recovery_deadline_s(settings: Settings) -> float:
-    """Return the time in which a healed cluster must make progress: twice the deadline of an outage."""
+    """Return the seconds within which a healed cluster must make progress: twice the outage deadline."""
     return 2 * settings.deadline_s
 
 
@@ -507,7 +505,6 @@ def gaps_between(intervals: Iterable[Interval], since_s: float, until_s: float =
 
 
 def _idle_intervals(evidence: Evidence) -> list[Interval]:
-    """Return the intervals in which no client kept sending."""
     max_pause_s = max(MAX_RETRY_DELAY_S, IDLE_SHARE * evidence.settings.deadline_s)
     stalls = list(evidence.records(BenchStalled))
     pauses = gaps_between([(op.invoked_s, op.completed_s) for op in evidence.history], -math.inf)

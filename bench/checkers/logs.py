@@ -71,12 +71,9 @@ UUID = re.compile(r"[\da-f]{8}(?:-[\da-f]{4}){3}-[\da-f]{12}", re.IGNORECASE)
 JSON_FIELD = re.compile(r'"([^"]+)": ?(?:"((?:[^"\\]|\\.)*)|([^,{}]+))"?')
 """A name and its value in a JSON log line. Also matches the last field of a line that was cut short."""
 TIME_FIELDS = ("ts", "time", "timestamp", "$date")
-"""The fields of a JSON line that `readable` omits."""
 MAIN_FIELDS = ("level", "msg", "message", "error")
-"""The fields of a JSON line that `readable` puts first."""
 NUMBER_OR_ID = re.compile(r"\b(?:0x)?[\da-f]{8,}\b|\d+(?:[-:.,/T]\d+)*")
 MAX_SHOWN_CHARS = 300
-"""The length to which results cut a log line."""
 MAX_PATTERN_CHARS = 80
 """The length of the part of a message from which its pattern is made. Users copy the pattern into a system config."""
 

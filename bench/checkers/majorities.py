@@ -220,7 +220,6 @@ class _ClusterState:
         self._roles = {Nodes(node for node in roles if roles[node] == role) for role in roles.values() if role}
         """The nodes of each role, if the system config has roles."""
         self._faults = Counter[Target]()
-        """The number of active faults by node or link."""
         self._delay_s: dict[Target, float] = {}
         """The total delay that overlapping faults may have caused."""
         self._settled_s: dict[Target, float] = {}

@@ -46,11 +46,9 @@ RECENT_WINDOW_S = 5.0
 HUNG_MARGIN_S = 2.0
 """A client is hung if it waits this much longer than its timeout."""
 MAX_NOTES_OF_A_KIND = 3
-"""The limit for notes on the bench's failures, and for those on the faults at an earlier request."""
 MAX_FAULT_NOTES = 5
 """The limit for notes on recent faults. A random schedule can have dozens."""
 MAX_OTHER_ANOMALIES = 2
-"""The limit for notes on other INVALID results."""
 SIMULTANEOUS_S = 0.2
 """Equal faults that end within this time share a note."""
 HOLD_NOTE = "a cut in the mode `hold` is not a partition: the stalled proxy still accepts connections and data"
@@ -62,7 +60,7 @@ PROTOCOL_ANOMALIES = (
     Anomaly.DUPLICATE_WRITE,
     Anomaly.DIVERGED_REPLICAS,
 )
-"""The anomalies that show how a system went wrong. The others show only the effect on its clients."""
+"""The anomalies that reveal a protocol error, such as two leaders. The others show only the effect on clients."""
 EARLY_OUTCOMES = (StallOutcome.CUT_SHORT, StallOutcome.GAVE_UP_WITHOUT_RESTART)
 DIAGNOSE = "to see whether a longer wait or a restart helps, use `replay --diagnose` or `pytest --cluster-diagnose`"
 DISK_FAULTS = (PowerLoss, FailedFsync, FullDisk)
@@ -70,7 +68,6 @@ INTERRUPTED = re.compile(r"\bEINTR\b|[Ii]nterrupted system call")
 
 
 def recent_window_s(evidence: Evidence) -> float:
-    """Return the time for which a fault or a log line counts as recent in this run."""
     return RECENT_WINDOW_S * evidence.settings.wait_factor
 
 

@@ -194,7 +194,7 @@ def _is_isolated(node: str, at_s: float, evidence: Evidence) -> bool:
 
 
 def _has_served_load(precondition: Precondition, windows: set[_Interval], evidence: Evidence) -> bool:
-    """Return whether the run disproves an outage: it served during the fault `windows`, and no heal ended a stall."""
+    """Return whether requests were served during the fault `windows`, and no long stall lasted to a window's end."""
     requests = _requests_of_load(precondition, evidence)
     for stall, window in itertools.product(_stalls(requests, evidence), windows):
         is_cut_short = stall.contains(window.until_s)

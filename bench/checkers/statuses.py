@@ -69,7 +69,6 @@ def _without_stale_roles(timeline: Iterable[Record]) -> Iterator[Record]:
 
 
 def _violation(reason: str, record: Status | StateDigest, *others: str, indexes: tuple[int, ...] = ()) -> CheckResult:
-    """Return the INVALID result for a record that contradicts an earlier one, of its node or of the nodes `others`."""
     nodes = (record.node, *others)
     terms = (record.term,) if isinstance(record, Status) and record.term else ()
     return CheckResult(CHECK, Verdict.INVALID, reason, record.at_s, nodes=nodes, terms=terms, indexes=indexes)

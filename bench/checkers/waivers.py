@@ -58,12 +58,10 @@ class CrashEvent(NamedTuple):
 
     @property
     def began_s(self) -> float:
-        """The time of the first panic, or else of the exit."""
         return min(record.at_s for record in (self.record, *self.panics))
 
     @property
     def output(self) -> str:
-        """The panics and the last lines of the process."""
         printed = self.end.printed if isinstance(self.end, Exit) else ""
         return "\n".join([*(panic.line for panic in self.panics), printed])
 

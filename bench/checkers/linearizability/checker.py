@@ -28,7 +28,6 @@ from faults.phrases import counted
 FIRST_SLICE_STEPS = 4096
 """The searches alternate in slices. The first slice has this many steps, and each later one is twice as long."""
 MAX_CALLS_SHOWN = 8
-"""The limit for each section of a counterexample."""
 NOTE_INDENT = " " * 12
 
 

@@ -84,7 +84,6 @@ class Call(NamedTuple):
 
 
 def format_value(value: Any) -> str:
-    """Format a value as EDN, and cut it if it is long."""
     try:
         shown = text(value)
         return shown if len(shown) <= MAX_VALUE_CHARS else f"{shown[:MAX_VALUE_CHARS]}... ({len(shown)} characters)"
@@ -94,7 +93,6 @@ def format_value(value: Any) -> str:
 
 CallsByObject = Mapping[str, Sequence[Call]]
 StepFunction = Callable[[Any, Call], Any]
-"""A function that returns the state after a call, or ILLEGAL."""
 
 
 def by_key(

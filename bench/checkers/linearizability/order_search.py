@@ -48,11 +48,9 @@ class DeadEnd(NamedTuple):
     """The result of a failed search: the call that cannot be linearized, and the longest legal order before it."""
 
     position: int
-    """The index in `ObjectHistory.calls` of the call that cannot be linearized."""
     order: LegalOrder
     """The longest legal order found that includes all calls completed before that call."""
     state: Any
-    """The state after `order`."""
 
 
 OrderSearch = Generator[int, None, DeadEnd | None]
@@ -177,7 +175,6 @@ class ObjectHistory:
                 yield mask, used | bit, new, (order[0] + 1, number, order)
 
     def in_order(self, order: LegalOrder) -> tuple[Call, ...]:
-        """Return the calls of an order, from the first to the last."""
         numbers: list[int] = []
         while order[0]:
             _, number, order = order

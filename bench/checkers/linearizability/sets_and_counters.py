@@ -16,7 +16,7 @@ from faults.phrases import counted
 MAX_UNKNOWN_IN_SEARCH = 200
 """A counter with more unknown outcomes gets no search, because each one multiplies the possible orders."""
 SEARCH_STEPS = 300_000
-"""The budget of that search. If it runs out, the bounds alone decide."""
+"""The step limit of the search for a counter's order. If it runs out, the bounds alone decide."""
 UP = 0
 """The index of the sum of a counter's increments."""
 DOWN = 1

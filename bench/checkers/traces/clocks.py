@@ -16,7 +16,6 @@ MAX_RATIO = 1.1
 
 
 def drift_is_bounded(rates: Collection[float]) -> bool:
-    """Return whether leases are safe with clocks that run at these rates."""
     return max(rates) <= MAX_RATIO * min(rates)
 
 

@@ -365,5 +365,5 @@ RULES: Mapping[str, tuple[Rule, ...]] = {
     "snapshot_taken": (acts_in_current_term, snapshots_only_applied, snapshot_index_is_monotonic),
     "snapshot_installed": (acts_in_current_term, old_snapshots_are_not_installed, snapshot_index_is_monotonic),
 }
-"""Unlisted events are always legal. This includes `stop`, which is traced before the other records of its round."""
+"""The rules for each trace event. Unlisted events are always legal, even `stop`, which is traced out of order."""
 BY_NAME: Mapping[str, Rule] = {rule.name: rule for rules in RULES.values() for rule in rules}

@@ -117,7 +117,6 @@ def advance(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> No
 
 
 def _start(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> None:
-    """Apply a `start` record: take the term and the vote from it, and reset the volatile state (Figure 2)."""
     state.term = record["term"]
     state.voted_for = record["voted_for"]
     state.role = FOLLOWER

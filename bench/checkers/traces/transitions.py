@@ -92,7 +92,6 @@ def traces_follow_raft(evidence: Evidence) -> CheckResult:
 
 
 def _violation(rule: Rule, why_not: str, state: TracedNode, record: TraceRecord) -> CheckResult:
-    """Return the INVALID result for a record that breaks the rule. `state` is its node's state before the record."""
     indexes = tuple(record[field] for field in ("index", "commit_index") if field in record)
     if rule.name in COMPARED_INDEXES:
         indexes += COMPARED_INDEXES[rule.name](state, record)
