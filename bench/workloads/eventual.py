@@ -36,7 +36,7 @@ SHARED_KEYS = ("e0", "e1", "e2", "e3")
 REPLACED_SHARE = 0.5
 """The share of its new keys that a client later overwrites or deletes. The others remain, to show lost writes."""
 TIE_S = 1.0
-"""Writes that are this close may have the same timestamp, so either may win."""
+"""Writes within this many seconds of each other may get the same timestamp, so either may win."""
 NOT_READ = "because the final reads stalled at another key or node"
 
 
@@ -178,7 +178,7 @@ class _FinalState(NamedTuple):
     reads: list[Operation]
     """The last successful read of each node."""
     quiet_s: float
-    """The time of that write or fault."""
+    """The time of the key's last write or of the last fault's end, whichever is later."""
     is_overdue: bool
     """Whether the reads came late enough for the replicas to have converged."""
 

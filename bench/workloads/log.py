@@ -131,7 +131,6 @@ class ObservedEntry(NamedTuple):
 
 
 def _claims_of(op: Operation) -> list[ObservedEntry]:
-    """Return the entries that an operation has reported with their positions."""
     position = position_of(op)
     if position is not None:
         return [ObservedEntry(op, position, value_of(op))]
@@ -182,9 +181,9 @@ class _Log:
         self._duplicated = duplicated_writes(evidence)
         self._reads = [op for op in history if entries_of(op)]
         self.claims_at: dict[int, list[ObservedEntry]] = defaultdict(list)
-        """The claims about each position that has an entry, oldest first."""
+        """The reports of each position's entry, oldest first."""
         self._positions_of: dict[str | None, dict[int, ObservedEntry]] = defaultdict(dict)
-        """The first claim of each value at each of its positions."""
+        """The first report of each value at each of its positions."""
         for op in history:
             for claim in _claims_of(op):
                 self.claims_at[claim.position].append(claim)
@@ -298,7 +297,6 @@ def _last_confirmation(
 
 
 def _details(claims: Sequence[ObservedEntry]) -> tuple[str, ...]:
-    """Return a report line for each distinct observation, with the time and client of its first occurrence."""
     first_by_text: dict[str, Operation] = {}
     for claim in sorted(claims, key=lambda claim: claim.op.completed_s):
         first_by_text.setdefault(str(claim), claim.op)
@@ -328,7 +326,6 @@ class FinalPass:
         self.starts: dict[str, int] = defaultdict(int)
         """The position from which each node must be read next."""
         self.values: dict[str, set[str]] = defaultdict(set)
-        """The values that each node has returned."""
         self.last_reads: dict[str, Operation] = {}
         for op in history:
             if isinstance(op.request, Read) and op.invoked_s >= self.marker.completed_s:

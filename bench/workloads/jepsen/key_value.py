@@ -40,7 +40,6 @@ Pairs = list[tuple[JepsenEvent[Any], JepsenEvent[Any]]]
 _DECODER = msgspec.json.Decoder(list[JepsenEvent[int | str | tuple[int | tuple[int | None, ...] | None, ...]]])
 """The usual events. A string inside a vector might have been a keyword, so that needs the exact parser."""
 _STORED_RUN = re.compile(r'\s*\{.*"event": ?"(invoked|completed)"')
-"""The start of a run's history.jsonl."""
 _EDN_OR_JSON = re.compile(r"\s*[\[({#;^]")
 """The start of a collection, a tag, a comment or metadata."""
 
@@ -146,7 +145,7 @@ def _drop_versions(paired: Pairs) -> None:
 
 
 def _places_of_written_values(paired: Pairs) -> list[Any]:
-    """Return the keys or positions at which every wrapped result of a write has the value that was written."""
+    """Return the map keys or vector indexes that hold the written value in results such as `{:value 1 :version 7}`."""
     common: list[Any] | None = None
     for start, end in paired:
         if end.type != "ok" or start.f not in ("write", "put") or end.value == start.value:
@@ -158,7 +157,6 @@ def _places_of_written_values(paired: Pairs) -> list[Any]:
 
 
 def _parts(value: Any) -> Mapping[Any, Any]:
-    """Return the parts of a map by key, or those of a vector by position. Any other value has none."""
     if isinstance(value, Map):
         return value
     return dict(enumerate(value)) if isinstance(value, tuple) else {}

@@ -48,7 +48,6 @@ _workload = partial(
     request_types=REQUEST_TYPES,
 )
 PLAIN = ("put", "get", "strong_consistency")
-"""The capabilities that every key-value workload needs."""
 CAS = (*PLAIN, "cas")
 BATCHES = ("set_all", "delete_all", "get_all")
 """The further capabilities for atomic requests on several keys."""

@@ -152,11 +152,9 @@ class _WrongRead:
         return self._result(Anomaly.CHANGED_INDEX, f" with index {index}, not {source.log_index}", source.write)
 
     def _only_source(self) -> Effect | None:
-        """Return the write that produced the read's value, or None unless there is exactly one candidate."""
         return self.sources[0] if self._read.value and len(self.sources) == 1 else None
 
     def _result(self, anomaly: Anomaly, clause: str, *earlier: Operation) -> CheckResult:
-        """Return a violation that describes the read, continues with `clause`, and also cites `earlier`."""
         read = self._read
         returned = f"{read.node} returned {shown_value(read.value)} for {self._history.key} at {read.completed_s:.4f}"
         return violation(self._check, returned + clause, *earlier, read).named(anomaly)
@@ -229,7 +227,6 @@ class _MissedWrite:
         return violation(self._check, reason, *cited).named(Anomaly.DIVERGED_REPLICAS)
 
     def as_stale_read(self) -> CheckResult:
-        """Return the violation as a stale read, with a note on whether a later read returned the missed value."""
         write = self._missed.write
         returned = "no value" if self._read.value is None else "an old value"
         if self._missed.value is None:
@@ -248,9 +245,9 @@ class _MissedWrite:
         return replace(violation(self._check, reason, write, self._read).named(Anomaly.STALE_READ), notes=(note,))
 
     def _ends_with_newer_value(self) -> bool:
-        """Return whether the recovery phase has read a newer value.
+        """Return whether the key's last read came during recovery, and returned the missed value or a newer one.
 
-        Its reads of converged nodes are local, not linearizable.
+        That read need not be linearizable, because the recovery phase reads converged nodes locally.
         """
         last = self._history.reads[-1]
         return last.invoked_s >= self._recovery_s and last.value in self._newer_values

@@ -28,7 +28,6 @@ from faults.phrases import counted, listed
 
 CHECK = "acknowledged_writes_survive"
 KEYS_PER_READ = 500
-"""The most keys that one final read requests."""
 
 
 def acknowledged_writes_survive(evidence: Evidence) -> CheckResult:
@@ -73,8 +72,8 @@ def _readers(history: KeyHistory, replicas: Replicas) -> set[str]:
 def count_verified(evidence: Evidence) -> tuple[int, int]:
     """Return the number of acknowledged writes whose loss would have been detected, and their total number.
 
-    Such a write met the condition of the next one, or an up-to-date read returned it when it was no longer the newest
-    write.
+    A write counts if a later compare-and-set succeeded against its index, or if an up-to-date read returned its value
+    after some later write had been acknowledged.
     """
     histories = key_histories(evidence).values()
     acknowledged_s = sorted(effect.write.completed_s for history in histories for effect in history.acknowledged)

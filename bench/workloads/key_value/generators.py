@@ -28,7 +28,6 @@ STEPS_PER_KEY = 40
 GROUPS = 8
 """Each `bulk` client cycles through this many groups of keys."""
 KEYS_PER_GROUP = 16
-"""The size of a `bulk` batch, which writes one group."""
 BULK_VALUE_BYTES = 200
 """The size to which `bulk` pads its values, to load the disks."""
 

@@ -19,7 +19,7 @@ from bench.workloads.key_value.requests import Item
 
 READS_OF_KEYS = (*models.READS, "get_all")
 Exclusion = frozenset[tuple[str, int]]
-"""Claims that keys have certain indexes, of which at least one is false."""
+"""(key, log index) pairs from a refused conditional write. At least one key does not have the paired index."""
 
 
 class VisibleWrite(NamedTuple):
@@ -228,7 +228,6 @@ def _get(state: StoreState, call: Call) -> Any:
 
 
 def _get_all(state: StoreState, call: Call) -> Any:
-    """Return `state` if a batch read's response maps its existing keys to their current values, else ILLEGAL."""
     values = {key: value for write in state.writes for key, value in write.kept if key in call.value}
     return state if not call.known or dict(call.response) == values else ILLEGAL
 
@@ -242,7 +241,6 @@ def _append(state: StoreState, call: Call) -> Any:
 
 
 def _cas(state: StoreState, call: Call) -> Any:
-    """Return the state after a compare-and-set by value, or ILLEGAL if its recorded outcome is impossible."""
     new = models.compare_and_set(state.value(_key_of(call)), call)
     if new is ILLEGAL:
         return ILLEGAL
@@ -284,7 +282,6 @@ def observed_indexes(call: Call) -> Iterator[int]:
 
 
 ANY = object()
-"""A wildcard for a value."""
 
 
 def patterns_of(call: Call) -> Iterator[Hashable]:

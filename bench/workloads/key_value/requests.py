@@ -13,11 +13,8 @@ from faults.arguments import convert_fields
 from faults.errors import UserError
 
 MISMATCH = "cas mismatch"
-"""The reason for refusing a write whose expected index does not match."""
 NO_KEY = "key not found"
-"""The reason for refusing the deletion of an absent key."""
 MAX_KEYS_SHOWN = 4
-"""The number of keys listed when a batch is printed."""
 RESERVED_KEYS = (".", "..")
 """Path segments that URL normalization removes."""
 NON_TEXT_CATEGORIES = ("Cc", "Cs", "Zl", "Zp")
@@ -75,7 +72,6 @@ class WriteRequest(_OnKeys, frozen=True, gc=False):
 
     @property
     def items(self) -> tuple[Item, ...]:
-        """The change of each key."""
         return (Item(*self.arguments),)
 
     @property

@@ -91,7 +91,6 @@ class TransactionAnomaly(NamedTuple):
     cycle: tuple[Edge, ...] = ()
 
     def lines(self) -> Iterator[str]:
-        """Yield the explanation: the summary, the transactions, and a sentence per edge."""
         yield f"{self.name}: {self.summary}"
         for name, transaction in self.transactions.items():
             source = transaction.source
@@ -138,7 +137,6 @@ class _Analysis:
         self.history = history
         self.level = level
         self.found: dict[str, TransactionAnomaly] = {}
-        """The first anomaly of each name."""
         self.writers: dict[Atom, dict[Atom, int]] = defaultdict(dict)
         """For each key, the transaction that appended each element."""
         self.intermediate: dict[Atom, dict[Atom, Atom]] = defaultdict(dict)
@@ -151,7 +149,6 @@ class _Analysis:
         self.dependencies: Edges = []
         """The ww and wr edges, between the nodes that `cycles` describes."""
         self.anti_dependencies: Edges = []
-        """The rw edges."""
 
     def anomalies(self, ordering: str) -> tuple[TransactionAnomaly, ...]:
         """Return an example of each anomaly that the level forbids. `ordering` is "process", "realtime" or empty."""
@@ -456,7 +453,6 @@ def _nonadjacent_rw_edges(others: Edges, rw_edges: Edges) -> Edges:
 
 
 def _cycle_name(kinds: Sequence[str]) -> str:
-    """Return Adya's name for a cycle whose edges have these kinds."""
     if kinds.count("rw") > 1:
         has_adjacent_rw = ("rw", "rw") in itertools.pairwise([*kinds, kinds[0]])
         return "G2-item" if has_adjacent_rw else "G-nonadjacent"

@@ -11,13 +11,11 @@ from collections.abc import Mapping
 
 Edges = list[tuple[int, int]]
 WIDTH = 3
-"""The number of nodes for each transaction. The next three constants are their offsets."""
+"""The graph nodes per transaction. `MAIN`, `AFTER_RW` and `JUNCTION` are their offsets."""
 MAIN = 0
-"""The transaction itself."""
 AFTER_RW = 1
 """The transaction when it is reached by an rw edge. Only snapshot isolation uses it."""
 JUNCTION = 2
-"""A node that belongs to no transaction."""
 MAX_VISITS = 300_000
 """After this many visits of nodes, the search returns the smallest cycle so far. An exact search is quadratic."""
 
@@ -78,7 +76,6 @@ def _shortest_cycle_through(
 
 
 def _path(start: int, end: int, parents: Mapping[int, int]) -> list[int]:
-    """Return the nodes from `start` to `end`, without junctions. `parents` maps each node to its predecessor."""
     path = [end]
     while path[-1] != start:
         path.append(parents[path[-1]])
