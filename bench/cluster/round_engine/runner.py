@@ -152,7 +152,7 @@ class RoundRunner:
         return is_incomplete and self._fail_fast.has_failed and self._verdict is not Verdict.CRASH
 
     def _end_case(self, why_skipped: str) -> None:
-        """Recover, and unless the run is INVALID also test a full restart. `why_skipped` is "" if all rounds ran."""
+        """Run the recovery phase, then a full restart unless INVALID. `why_skipped` is why any rounds were omitted."""
         if self._verdict is Verdict.INVALID:
             self._record_stop(f"the run was already {self._verdict}", StopCause.INVALID)
             # The reads tell a stale read from a lost write. A diverged cluster would stall every further step.
