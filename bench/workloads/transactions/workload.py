@@ -30,14 +30,12 @@ from faults.phrases import counted
 ACTIVE_KEYS = 4
 """The number of keys that a client uses at a time. Few keys make transactions conflict."""
 MAX_STEPS = 4
-"""The most steps of a random transaction."""
 MAX_LENGTH = 24
 """A client replaces a key whose list is this long, so that reads stay small."""
 SKEW_SHARE = 0.4
 """The share of transactions that read all keys and append to one. Any two that overlap invite a lost update or write
 skew, which random steps show only after hundreds of transactions."""
 KEYS_PER_READ = 20
-"""The most lists that one final read requests."""
 RUN_LEVELS = tuple(name for name, (_, ordering) in LEVELS.items() if ordering != "process")
 """The levels that a system config may declare. A run's clients reconnect and change nodes, so they have no sessions."""
 
