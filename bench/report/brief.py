@@ -34,7 +34,6 @@ MIN_EVIDENCE_ROWS = 6
 MIN_LOG_LINES = 3
 MAX_DETAILS = 4
 MAX_FAULTS = 6
-"""The most faults or steps of a case that are listed."""
 
 
 def height(lines: Iterable[str]) -> int:

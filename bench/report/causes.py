@@ -259,7 +259,10 @@ def _with_summary(events: Iterable[Event], evidence: Evidence, due_s: float, now
 
 
 def _activity(trace: Iterable[TraceRecord], since_s: float, until_s: float, leaders: Mapping[int, str]) -> str:
-    """Describe a node's role in the period's second half, or its elections if that changed. `leaders` is by term."""
+    """Summarise a node's activity: its role if stable in the period's second half, or else its election counts.
+
+    `leaders` maps each term to its leader.
+    """
     role = "Follower"
     term = 0
     stable_since_s = since_s

@@ -20,12 +20,11 @@ from bench.report.shapes import Column, Group, Lane, Level, Span
 from faults.phrases import counted
 
 MAX_OWN_LANES = 8
-"""The limit for cited operations with their own lanes, and that for a scenario's operations."""
+"""The maximum number of operations with a lane of their own. Cited and scenario operations count separately."""
 BUCKETS_PER_LANE = 160
 MAX_NAMES_PER_ROW = 2
 """A row with more clients has no name, because the margin is narrow."""
 MIN_LATENCY_S = 1e-5
-"""The lower end of the latency scale."""
 
 
 class ClientLanes:
@@ -154,7 +153,7 @@ def _format_duration(seconds: float) -> str:
 
 
 def _scripted(operations: Sequence[Operation]) -> list[Operation]:
-    """Return the operations of clients that issue at most `MAX_LISTED`, or [] if they total over `MAX_OWN_LANES`."""
+    """Return the operations that the test itself presumably sent: those of clients with few. [] if there are many."""
     counts = Counter(op.client for op in operations)
     scripted = [op for op in operations if counts[op.client] <= MAX_LISTED]
     return scripted if len(scripted) <= MAX_OWN_LANES else []

@@ -29,9 +29,7 @@ VERDICT_COLOURS = {
 }
 ALERT_STYLE = "bold red"
 EVENTS_SHOWN = 8
-"""The number of recent events below a table that is kept up to date."""
 PIPE_WIDTH = 200
-"""The width of tables when the output is not a terminal."""
 DEFAULT_WIDTH = 80
 """The width of the link matrix when the output is not a terminal."""
 UNWRAPPED = ("/", PROGRAM, "replay: ", "as a test: ", "to ignore: ", "report: ", "summary: ")
@@ -39,7 +37,6 @@ UNWRAPPED = ("/", PROGRAM, "replay: ", "as a test: ", "to ignore: ", "report: ",
 
 
 def console(*, stderr: bool = False) -> Console:
-    """Return a console as wide as the terminal, or PIPE_WIDTH in a pipe."""
     out = Console(highlight=False, emoji=False, stderr=stderr)
     return out if out.is_terminal else Console(highlight=False, emoji=False, stderr=stderr, width=PIPE_WIDTH)
 
@@ -172,7 +169,6 @@ def _event_line(at_s: float, subject: str, text: str) -> Text:
 
 
 def _role_of(row: Mapping[str, Any]) -> str:
-    """Return the node's reported role, or else "no response" if it runs, or else its process state."""
     if row["role"]:
         return str(row["role"])
     return "no response" if row["state"] == "running" else str(row["state"])

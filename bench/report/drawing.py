@@ -238,7 +238,6 @@ class _Drawing:
             yield f'<text x="{self.x(at_s)}" dx="3" y="{self.top - 5}">{at_s:g} s</text>'
 
     def _shapes(self) -> Iterator[str]:
-        """Draw everything that a zoom stretches, from the back to the front."""
         height = self.bottom - self.top
         faults = [span for lane in self.chart.lanes if lane.group is Group.FAULTS for span in lane.spans]
         for fault in faults:
@@ -271,7 +270,6 @@ class _Drawing:
             yield Span(since_s, until_s, "idle", f"{length} in which nothing succeeded or changed", f"+{length}")
 
     def _node_lane(self, lane: Lane, top: int) -> Iterator[str]:
-        """Draw a node's roles, with its commits and faults below."""
         if lane.steps:
             yield self._commits(lane.steps, top + COMMITS_BOTTOM)
         for span in lane.spans:

@@ -29,9 +29,7 @@ from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 
 SYSTEM = Path("system")
-"""The export's folder for the system's config and client."""
 OWN = Path("own")
-"""The export's folder for the user's own rounds."""
 SCRIPT = "replay.sh"
 BUILD_PATH = re.compile("(?<=[@=])/[^@,]+")
 """An absolute path in a system's name, which points to one of the user's own builds."""

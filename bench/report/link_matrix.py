@@ -10,9 +10,7 @@ from faults.links import CLIENT, Link, LinkState, Mode
 CUT_LABELS = {Mode.BLACKHOLE: "cut", Mode.HOLD: "hold", Mode.REFUSE: "refuse"}
 BYPASSED = "bypassed"
 UP = "."
-"""The cell of a link without a fault."""
 SELF = ""
-"""The cell from a node to itself."""
 GAP = "  "
 CORNER = "from/to"
 

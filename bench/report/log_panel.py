@@ -15,7 +15,7 @@ from faults.phrases import counted, in_term
 MAX_LINES = 40_000
 """The limit for log lines in a report. More would make it slow to open, and too large to attach."""
 MAX_CHARS = 6_000_000
-"""The same limit for their text."""
+"""The limit for the total text of a report's log lines, for the same reasons as `MAX_LINES`."""
 MAX_LINE_CHARS = 2000
 BUCKETS_PER_LANE = 500
 FULL_BUCKET = 20

@@ -153,8 +153,6 @@ LEASE_EXPIRED = "its lease has expired, but it has not stepped down yet"
 
 
 class _RoleChange(NamedTuple):
-    """A node's role and term from `at_s` on."""
-
     at_s: float
     role: str = ""
     """Empty while the node is down."""
@@ -165,7 +163,6 @@ class _RoleChange(NamedTuple):
 
 
 def _role_spans(node: str, changes: Iterable[_RoleChange], to_s: float) -> Iterator[Span]:
-    """Yield one span for each role in each term."""
     current = _RoleChange(0.0)
     ordered = sorted((change for change in changes if change.at_s < to_s), key=lambda change: change.at_s)
     for change in (*ordered, _RoleChange(to_s)):

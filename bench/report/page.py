@@ -178,7 +178,6 @@ def _about(seeded_bug: str) -> str:
 
 @cache
 def styles() -> str:
-    """Return the CSS of the picture."""
     return (STATIC / "chart.css").read_text(encoding="utf-8")
 
 

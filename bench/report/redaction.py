@@ -19,14 +19,13 @@ VALUE_CHAR = r"""(?:(?!&#3[49];)[^\s"'\\<])"""
 LABELLED_SECRET = rf"({LABEL}){VALUE_CHAR}{{{MIN_SECRET_CHARS},}}(?<![,;)\]}}])"
 BASIC_CREDENTIALS = r"(?i)(authorization.{1,16}?basic )[\w+/=]+"
 URL_PASSWORD = rf"(://[^\s/:]*:)(?!\d+[,;])(?:(?!/){VALUE_CHAR})+(?=@)"
-"""Not a port in a list of peers, such as ``n1@http://host:7001,n2@...``."""
+"""A password in a URL. It does not match a port in a list of peers, such as ``n1@http://host:7001,n2@...``."""
 CREDENTIALS = (URL_PASSWORD, BASIC_CREDENTIALS)
 PATH_START = r"(?:(?<![\w.~}])|(?<=\\[nt]))"
-"""Not within a URL or a relative path, but after an escaped line break."""
+"""A position where an absolute path can begin: not within a URL or relative path, but after an escaped newline."""
 
 
 def has_credentials(text: str) -> bool:
-    """Return whether the text has a password in a URL, or a header for Basic authentication."""
     return any(re.search(pattern, text) for pattern in CREDENTIALS)
 
 

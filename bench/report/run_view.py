@@ -28,7 +28,7 @@ class RunView:
 
     @property
     def has_steps(self) -> bool:
-        """Whether the run was interactive, or replays such a run."""
+        """Whether the run's case is a list of steps, as from an interactive run or from shrinking."""
         return self.case is not None and isinstance(self.case.body, Steps)
 
     @cached_property

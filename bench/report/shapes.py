@@ -48,8 +48,6 @@ class Level(NamedTuple):
 
 
 class CommitStep(NamedTuple):
-    """A change of a node's commit index."""
-
     at_s: float
     commit_index: int
 

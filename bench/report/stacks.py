@@ -120,7 +120,6 @@ def _missing_threads(dumps: Sequence[StacksDumped], healthy: Sequence[StacksDump
 
 
 def _function(frame: str) -> str:
-    """Return a frame without its file and line."""
     return frame.rpartition(" (")[0] or frame
 
 

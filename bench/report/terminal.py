@@ -105,10 +105,7 @@ def applicable(items: Sequence[CheckResult]) -> list[CheckResult]:
 
 
 def applicable_recovery_checks(evidence: Evidence, items: Sequence[CheckResult]) -> list[ChecklistRow]:
-    """Return the run's recovery checks.
-
-    After a violation, a skipped check is listed only if `--diagnose` would run it.
-    """
+    """Return the run's recovery checks. After a violation, omit skipped ones unless `--diagnose` would run them."""
     rows = recovery_checks(evidence)
     if first_violation(items) is None:
         return rows
@@ -121,7 +118,6 @@ def system_of(manifest: Manifest) -> str:
 
 
 def header(manifest: Manifest) -> list[str]:
-    """Return the run's name, cluster, date and machine as lines."""
     plan = manifest.plan
     kind = "cluster" if manifest.kind is RunKind.UP else str(manifest.kind)
     title = f"{kind} {manifest.name}"
@@ -367,7 +363,6 @@ def _interactive_notes(run: StoredRun) -> Iterator[str]:
 
 
 def storage_summary(run: StoredRun) -> str:
-    """Return a line with the location and size of the run's folder."""
     from rich.filesize import decimal  # The pytest plugin uses this module, and needs no rich.
 
     return f"the run is stored in {run.folder} ({decimal(run.size_bytes)})"
