@@ -11,7 +11,6 @@ from faults.host import host
 MAX_PER_CORE = 4
 """The limit of clusters per core. A search begins with one, and adds more, as clusters mostly wait for timeouts."""
 WINDOW_S = 5.0
-"""The time between two measurements of the load."""
 IDLE = 0.7
 """The CPU utilization below which a cluster is added."""
 BUSY = 0.93

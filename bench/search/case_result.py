@@ -53,7 +53,7 @@ class CaseResult:
 
     @property
     def finished_run(self) -> Run:
-        """The `run` of a result that must have one, because this command has run the case to its end."""
+        """The `run`, asserted to be present. Use it only for a case that this command has run to its end."""
         assert self.run is not None
         return self.run
 
@@ -73,7 +73,6 @@ class CaseResult:
 
     @property
     def signature(self) -> str:
-        """The violation's failure signature, by which a search groups failures."""
         return str(signature(self.result))
 
     def with_ignored(self, ignored: Collection[str]) -> CaseResult:

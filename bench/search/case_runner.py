@@ -44,7 +44,6 @@ class CaseRunner:
     keep_all: bool = False
     """Whether to keep the runs of cases that pass."""
     round_file: Path | None = None
-    """The Python file that defines the user's own rounds, if any."""
     search: SearchContext | None = None
     """The search that the cases belong to. Without it, a case runs all its rounds."""
     diagnose: bool = False

@@ -30,7 +30,6 @@ With five nodes reconnecting during a partition, intercepted writes were slow en
 START_ROUND_EVERY = 4
 """One case in this many begins with a startup round. Seed 0 starts normally, to expose setup mistakes."""
 WRITERS = (6, 6, 12, 32)
-"""Choices for `LoadSize.writers`."""
 VALUE_BYTES = (0, 600, 5000)
 """Choices for `LoadSize.value_bytes`. The larger values span a disk's sector and a page."""
 

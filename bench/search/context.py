@@ -55,7 +55,6 @@ class CaseEvent(NamedTuple):
 
     @property
     def signature(self) -> str:
-        """The failure signature of the `violation`, or ""."""
         return str(self.violation.signature) if self.violation else ""
 
 
@@ -202,7 +201,6 @@ class SearchRoundRunner(RoundRunner):
 
     @property
     def _is_ignored(self) -> bool:
-        """Whether there are violations, and the search has ignored all of them."""
         names = {str(found.signature) for found in self._fail_fast.violations}
         return bool(names and names.issubset(self._search.ignored))
 

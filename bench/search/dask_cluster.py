@@ -78,7 +78,6 @@ def dask_workers(address: str, jobs: int | None, report: Callable[[str], None]) 
 
 @contextmanager
 def _local_cluster(jobs: int) -> Iterator[Any]:
-    """Start a cluster on loopback, and yield its client."""
     import dask
     from distributed import Client
 

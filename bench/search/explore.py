@@ -34,7 +34,6 @@ from faults.errors import UserError
 from faults.processes.signals import postponed
 
 SAVE_EVERY_S = 5.0
-"""The interval between checkpoints of the search's result."""
 PENALTY_S = 5.0
 """The scheduling penalty for the rounds of a family that found a bug, multiplied by each round's weight.
 

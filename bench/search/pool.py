@@ -36,7 +36,7 @@ class WorkerPool:
     capacity: Callable[[int], int]
     """Returns the number of tasks to keep in flight, given the current number. It changes as workers come and go."""
     events: list[CaseEvent] = field(default_factory=list)
-    """The queue of the live cases' events. It only grows, because the search and the cases all read it."""
+    """The events that running cases have sent. The list only grows, because the search and the cases all read it."""
     dask_topic: str | None = None
     """The topic under which Dask's workers publish `events`, or None for local workers."""
 

@@ -105,7 +105,7 @@ class Totals:
         self.returned: Ranges = ()
         self.executed: list[CaseResult] = []
         self.failed: list[CaseResult] = []
-        """The stored runs with a violation, once for each signature."""
+        """The results with a violation, one for each run and failure signature."""
         self.found_s: dict[str, float] = {}
         """The seconds until each failure signature was first reported."""
         self._began_s = time.monotonic()

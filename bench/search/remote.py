@@ -29,7 +29,6 @@ class RemoteRunner:
     without: frozenset[str]
     """The capabilities that the search does not use. The worker must have all others."""
     topic: str
-    """The `WorkerPool.dask_topic`."""
     rounds: bytes = b""
     """The content of the user's file of rounds."""
 

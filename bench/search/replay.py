@@ -170,7 +170,8 @@ class Replay:
     def _verify(self, runner: CaseRunner, reproduction: Reproduction) -> Iterator[Run]:
         """Replay the case --attempts times or, by default, until `reproduction` has a result. Add and yield each run.
 
-        Stack hooks change the timing and so cannot confirm a fix. Only an extra first attempt uses them.
+        Hooks for thread stack dumps change the timing, so a run with them cannot confirm a fix. Only an extra first
+        attempt uses them.
         """
         run_once = partial(self._run_once, runner)
         with self._stack_hooks(may_enable=not self._options.attempts) as is_added:
@@ -245,7 +246,6 @@ def follow(out: Console, results: Iterable[CaseResult]) -> Iterator[CaseResult]:
 
 
 def print_case_result(out: Console, result: CaseResult) -> None:
-    """Print one line with the run's verdict, duration, ID and size, and its failure signature or reason."""
     run = result.finished_run
     executed = run.executed_case(result.case).body.size
     if result.violation:
@@ -256,6 +256,5 @@ def print_case_result(out: Console, result: CaseResult) -> None:
 
 
 def write_report_if_kept(result: CaseResult) -> None:
-    """Write the HTML report of the result's run, unless the run's folder was deleted."""
     if result.run and result.run.folder.exists():
         write_report(result.run.folder)

@@ -65,7 +65,6 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     failures: dict[str, CaseResult] = {}
     """The smallest case of each failure signature."""
     failing_seeds: dict[str, Ranges] = {}
-    """The seeds with each failure signature."""
     ignored: tuple[str, ...] = ()
     """The signatures passed to --ignore. They appear in `failures`, but do not affect the verdict."""
     faults_hit: frozenset[str] = frozenset()
@@ -125,7 +124,6 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 
     @property
     def lacks_verdicts(self) -> bool:
-        """Whether more than a quarter of the cases have no verdict."""
         return 4 * count(self.unknown) > count(self.done) + count(self.unknown)
 
     @property
@@ -222,7 +220,6 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 
     @property
     def id(self) -> str:
-        """A digest of the sources, the system, the rounds, the options and the seeds."""
         values = (self.code, self.system, self.own_rounds, self.space._replace(system=DEFAULT_SYSTEM), self.seeds)
         return hashlib.blake2b(msgspec.json.encode(values, order="deterministic"), digest_size=6).hexdigest()
 

@@ -7,7 +7,6 @@ from collections.abc import Iterable, Sequence
 from faults.errors import UserError
 
 MAX_RANGES_SHOWN = 10
-"""The ranges that fit on a line of output."""
 
 Ranges = tuple[tuple[int, int], ...]
 """Ascending, disjoint pairs of a first and a last seed."""
@@ -30,7 +29,6 @@ def select_seeds(text: str) -> Sequence[int]:
 
 
 def format_ranges(ranges: Ranges) -> str:
-    """Return the ranges as text, shortened if there are many."""
     shown = ", ".join(f"{first}-{last}" if last > first else str(first) for first, last in ranges[:MAX_RANGES_SHOWN])
     more = count(ranges[MAX_RANGES_SHOWN:])
     return f"{shown} and {more} more" if more else shown

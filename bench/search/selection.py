@@ -75,7 +75,6 @@ def select_rounds(names: Sequence[str], known: Mapping[str, Round], opted_in: Co
 
 
 def _matching(patterns: Sequence[str], known: Mapping[str, Round]) -> set[str]:
-    """Return the names of the rounds that match. Raises UserError for a pattern that matches none."""
     for pattern in patterns:
         if pattern not in known and (name := pattern.rpartition("+")[2].strip()) in MODIFIERS:
             advice = f"leave it out with -{name}, or replay a case that has it (docs/guides/rounds.md#modifiers)"

@@ -119,7 +119,7 @@ def _with_enough_rounds(failed: CaseResult) -> CaseResult:
 
 
 def _is_sound(repeat: CaseResult, found: CaseResult) -> bool:
-    """Return whether a smaller case's failure, `repeat`, is due to its faults, so that it can pass after a fix.
+    """Return whether shrinking can trust `repeat`, a smaller case's failure: no timeout or overload explains it.
 
     Accept an INVALID run only if none of its waits timed out. Accept a crash or an outage only if the machine was
     not overloaded. Tolerate an overload or a round's timeout that the original failure, `found`, also had.
@@ -202,7 +202,6 @@ def _fewer_rounds(failed: CaseResult, case: Case) -> Iterator[Case]:
 
 
 def _without_modifiers(case: Case, body: Rounds) -> Iterator[Case]:
-    """Yield one variant of the case per modifier, with that modifier removed."""
     for place, planned in enumerate(body.rounds):
         if planned.modifier:
             plain = replace(planned, modifier="")

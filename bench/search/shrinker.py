@@ -31,9 +31,8 @@ from faults.processes.signals import preserving_interrupt
 SHRINK_S = 240.0
 """The default time limit. At most half of a limit is for reducing a case, and the rest for measuring its rate."""
 QUICK_S = 50.0
-"""The default time for reducing a case that is down to one round, or to steps."""
+"""The time after which shrinking stops by default, once the case is down to one round or to steps."""
 RATE_ATTEMPTS = 6
-"""The number of replays that measure how often a case fails."""
 CERTAIN_ATTEMPTS = 4
 """Measuring the failure rate stops once this many replays have all failed. More would not shorten the test."""
 RELIABLE = 0.5

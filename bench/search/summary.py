@@ -117,7 +117,6 @@ class SearchSummary:
         return changes
 
     def _round_rows(self) -> Iterator[RoundRow]:
-        """Yield a row for each round that this command has run."""
         met = [planned.name for planned in self.coverage.preconditions_met]
         failures = (*self._search.totals.failed, *self._result.failures.values())
         found = {(_only_round(failure), failure.result.verdict) for failure in failures}
