@@ -268,7 +268,7 @@ class ToxiproxyNetwork:
     # Node tracking
 
     def maintain(self) -> None:
-        """Run `sync_with_nodes`, the firewall's periodic work and the byte counts. Call this every 50 ms."""
+        """Follow node exits and starts, apply cuts to new sockets, and count bytes. Call this every 50 ms."""
         with self.faults.lock:
             self.sync_with_nodes()
             self._firewall.maintain()

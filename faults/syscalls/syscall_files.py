@@ -95,7 +95,7 @@ class SyncRecorder:
                     self._record_open(call)
 
     def record_failure(self, call: Syscall) -> bool:
-        """Discard the data of an fsync that is about to fail. Return False if only the next fsync can be failed."""
+        """Discard the data of an fsync that is to fail. Return False, to let it succeed, if the old data is unknown."""
         self._resolve_opens()
         with self._reporting_errors():
             can_fail = [self._tracker.record_failed_sync(path, span) for path, span in synced_files(call)]
