@@ -199,7 +199,6 @@ def resolve_launch(name: str, launch: Launch, nodes: Mapping[str, NodePlan]) -> 
 
 
 def _find_program(name: str, program: str, folder: Path, env: Mapping[str, str]) -> str:
-    """Find `program` in `folder` if it has a slash, or else on PATH. Return its absolute path, or raise UserError."""
     if executable := shutil.which(folder / program if "/" in program else program, path=env.get("PATH")):
         return str(Path(executable).absolute())
     if (folder / program).is_file():

@@ -78,7 +78,7 @@ T = TypeVar("T")
 MAX_OPEN_FILES = 1 << 16
 """High because each client has a connection to each node."""
 MAX_LOAD_PER_CORE = 4.0
-"""A higher load average is recorded, so that an outage report can name it as a possible cause."""
+"""The load average per core above which the load is recorded, so that an outage report can name it as a cause."""
 SATURATED_SHARE = 0.95
 """The CPU utilisation below which no node is starved.
 
@@ -125,7 +125,6 @@ class LiveBackend(Backend):
         """Problems of the bench itself to show to the user, such as a Toxiproxy restart."""
         self.prometheus: Prometheus | None = None
         self._monitoring = contextlib.ExitStack()
-        """Stops Prometheus with the cluster."""
         self._setup = contextlib.ExitStack()
         """Stops the `DeferredStart` thread. The nodes stop first, which unblocks a pending setup action."""
         self._restart_s = 0.0

@@ -73,7 +73,6 @@ class Bypasses:
             return self._collect_new(sent, receivers)
 
     def _is_known(self, to: SocketAddress) -> bool:
-        """Return whether the destination is the TCP port of a proxy or of its upstream."""
         return to.protocol == "TCP" and to.port in self._known_ports
 
     def _collect_new(
@@ -115,7 +114,6 @@ class Bypasses:
 
 
 def _drain(destinations: Mapping[str, set[SocketAddress]]) -> set[tuple[str, SocketAddress]]:
-    """Empty each set in `destinations`, and return the contents as (node, destination) pairs."""
     sent = set()
     for node, endpoints in destinations.items():
         for _ in range(len(endpoints)):  # Another thread may be adding to the set.

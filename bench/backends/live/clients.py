@@ -18,9 +18,8 @@ SHUTDOWN_S = 5.0
 BACKOFF_SHARE = 0.05
 """The minimum backoff, as a fraction of the outage so far. Fast retries starve restarting nodes."""
 MAX_BACKOFF_S = 0.5
-"""The maximum backoff, during an outage or after a refusal."""
 MAX_REFUSAL_S = 0.2
-"""A quicker failure is a refusal and not a timeout, so its duration is mostly CPU time."""
+"""The longest failure that counts as a refusal and not a timeout. Its duration is mostly CPU time."""
 REFUSAL_FACTOR = 10
 """The minimum backoff after a refusal, as a multiple of its latency."""
 
@@ -107,7 +106,6 @@ class LiveClientGroup(ClientGroup):
 
 
 def _backoff_s(outage_s: float, latency_s: float) -> float:
-    """Return the minimum backoff after a failure that took `latency_s`, in an outage that has lasted `outage_s`."""
     refusal_s = latency_s if latency_s <= MAX_REFUSAL_S else 0.0
     return min(max(BACKOFF_SHARE * outage_s, REFUSAL_FACTOR * refusal_s), MAX_BACKOFF_S)
 

@@ -101,7 +101,7 @@ class LiveDisks(Disks):
         return power_loss_hits(node, loss, is_unused=is_unused)
 
     def _keep_files(self, node: str, loss: DataLoss, at_s: float) -> None:
-        """Copy the files that lost bytes to ``power-loss-<at_s>`` in the node's folder, before recovery alters them."""
+        """Save the files that a power loss has changed in ``power-loss-<at_s>``, before the node repairs them."""
         plan = self._nodes[node].plan
         for name in loss.lost_bytes:
             if (plan.data / name).is_file():  # Its creation may have been lost too.

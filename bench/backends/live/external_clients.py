@@ -108,7 +108,7 @@ class ExternalClients:
         self._timeline.record(UnrecordedResponse(self._timeline.clock(), number, outcome is Outcome.FAILED))
 
     def note_discovery(self, node: str, response: bytes) -> bool:
-        """Return whether the response reveals a port that lets the client bypass the relays, and if so record that."""
+        """If a response reveals a port at which the client's writes would go unseen, record that and return True."""
         if self._unwatched_port is None or not self._unwatched_port.search(response):
             return False
         self._timeline.record(AddressDiscovered(self._timeline.clock(), node))

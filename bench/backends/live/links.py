@@ -37,7 +37,7 @@ ROLE_ADVICE = "faults do not reach an application's own ports; define the progra
 UNSEEN_REFUSALS = "only Linux counts refused connections; cut while a connection is open, or choose another mode"
 ACTIVITY_INTERVAL_S = 0.25
 IDLE_ACTIVITY_INTERVAL_S = 1.0
-"""The interval once no fault has changed for `IDLE_AFTER_S`. A cluster started by `up` may run all day."""
+"""The interval between traffic samples once no fault has changed for `IDLE_AFTER_S`. `up` may run all day."""
 IDLE_AFTER_S = 60.0
 SUSPENSION_POLL_S = stalls.MIN_STALL_S / 4
 """The interval between checks for a suspended Toxiproxy, while all servers are running."""
@@ -123,7 +123,7 @@ class LiveLinks(Links):
         return servers_by_source(self._toxiproxy_binary, routes, api_address, self._state.recording.toxiproxy_log)
 
     def add_application(self, name: str, plans: Mapping[str, NodePlan]) -> None:
-        """Start the proxies from an application to the nodes, unless an earlier application of this name has them."""
+        """Start the proxies from the application `name` to the nodes, unless they exist from an earlier spawn."""
         if name in self._dials:
             return
         ports = self._state.ports
@@ -336,7 +336,10 @@ class LiveLinks(Links):
             self._last_scan.result()
 
     def _scan_client_links(self, also_watch: Collection[Link] = ()) -> None:
-        """Record clients that reached a node's real port during a fault. Then watch faulty links and `also_watch`."""
+        """Record clients that evaded a link fault by using a node's real port.
+
+        The next scan covers the client links that are faulty now, and those in `also_watch`.
+        """
         faulty = {link for link, state in self.faults.states.items() if state != UP}.union(also_watch)
         watched: dict[Address, str] = {}
         for name, node in self._nodes.items():

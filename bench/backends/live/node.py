@@ -128,7 +128,7 @@ class LiveNode(LiveProgram):
         return is_ready
 
     def observe_version(self) -> None:
-        """Collect the program files in use. Once an upgraded node is ready, record what the upgrade has changed."""
+        """Note which program files the node uses. After an upgrade, record how they differ from the old version's."""
         with self._faults.lock:
             new = self._footprint
             if new is None or self.pid is None:
@@ -275,7 +275,6 @@ class LiveNode(LiveProgram):
         return self._note_exit()
 
     def _note_exit(self) -> float:
-        """Store the current time as the exit time, unless one is already stored, and return the exit time."""
         if self._exited_s is None:
             self._exited_s = self._timeline.clock()
             self._is_first_start = not self._cluster.lifecycle.has_been_ready

@@ -114,7 +114,6 @@ class LiveProcesses(Processes):
         return self.starts[node] > 0 and not self.exists(node) and not self._state.supports("restart")
 
     def _incarnations(self, nodes: Iterable[str]) -> list[RunningNode]:
-        """Return the unreaped processes of these nodes."""
         incarnations = [self.program(node).incarnation for node in nodes]
         return [incarnation for incarnation in incarnations if incarnation is not None]
 
@@ -362,7 +361,7 @@ class LiveProcesses(Processes):
         return [name for name, node in self._nodes.items() if node.incarnation is None]
 
     def _reap(self, nodes: Iterable[str]) -> None:
-        """Record the exits of these nodes. Restart members after an expected exit, or any exit in `supervised`."""
+        """Record these nodes' exits. Restart a member if its exit was expected, or inside a `supervised` block."""
         for node in nodes:
             with self.faults.lock:
                 self._adopt_signal(node)

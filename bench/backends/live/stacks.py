@@ -21,7 +21,6 @@ POLL_S = 0.25
 CHECK_SHARE = 0.1
 """The fraction of time spent on outage checks while requests fail, which can last long without a majority."""
 MAX_OUTAGES = 5
-"""The maximum number of outages per run that get a stack dump."""
 
 
 class LiveStacks(Stacks):

@@ -17,7 +17,6 @@ from faults import stalls
 from faults.unpatched import time
 
 DISCARD_INTERVAL_S = 5.0
-"""The pause between two removals of old evidence from memory."""
 
 
 class RunFiles(Recorder, Protocol):

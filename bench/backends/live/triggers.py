@@ -14,7 +14,6 @@ from faults.nodes import NodeState
 from faults.syscalls.breakpoints import Breakpoint
 
 MAX_EVENT_LENGTH = 300
-"""The maximum number of characters of an event that the timeline keeps."""
 
 
 class Triggers:
@@ -50,7 +49,6 @@ class Triggers:
             raise error
 
     def _connect(self) -> None:
-        """Subscribe to the nodes' file syscalls if an armed watch needs them, and unsubscribe otherwise."""
         is_needed = any(watch.trigger.call for watch in self._armed)
         for name, node in self._nodes.items():
             node.watcher.on_call = partial(self.on_event, name) if is_needed else None

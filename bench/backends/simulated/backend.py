@@ -35,7 +35,7 @@ T = TypeVar("T")
 POLL_S = 0.02
 """Maximum interval between checks of a condition. It is also checked after every state change."""
 NEGLIGIBLE_DELAY_MS = 20
-"""The final check does not wait for messages that arrive within this time. Healthy links always have some."""
+"""The message delay up to which `check_final_state` does not wait. Even healthy links have messages in flight."""
 
 
 def why_not_simulated(need: str) -> str | None:
@@ -128,7 +128,6 @@ class SimulatedBackend(Backend):
             self.state.record_views(self.statuses().values(), self.now_s, always=True)
 
     def _has_changed(self, status: Status) -> bool:
-        """Return whether the status differs from the node's last recorded one in more than its times."""
         last = self._last_reported.get(status.node)
         return last is None or msgspec.structs.replace(last, at_s=status.at_s, since_s=status.since_s) != status
 

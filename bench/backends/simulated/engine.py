@@ -31,8 +31,6 @@ class Engine:
 
     @contextlib.contextmanager
     def repeating(self, interval_s: float, action: Callable[[], None]) -> Iterator[None]:
-        """Call `action` at this interval until the block ends."""
-
         def repeat(_: None) -> None:
             if is_open:
                 self.after(interval_s, repeat)

@@ -112,7 +112,6 @@ class SimulatedProcesses(Processes):
         return down
 
     def _is_recorded_as_running(self, node: str) -> bool:
-        """Return whether the timeline has a start of the node, and no stop after it."""
         for record in reversed(self._state.timeline):
             if isinstance(record, Started | Stopped) and record.node == node:
                 return isinstance(record, Started)
@@ -156,7 +155,7 @@ class SimulatedProcesses(Processes):
 
     @contextlib.contextmanager
     def _joining(self, join: Join, for_s: float, unreachable: frozenset[str]) -> Iterator[None]:
-        """Request `join` from the leader for up to `for_s` during the block.
+        """During the block, keep sending the request `join` to the leader, for up to `for_s` seconds.
 
         The `unreachable` addresses route to the joining node only after the block ends.
         """
@@ -194,7 +193,6 @@ class SimulatedProcesses(Processes):
             self.start(node)
 
     def _check_drift(self) -> None:
-        """Notify the observer if the clocks drift more than leases tolerate."""
         if not drift_is_bounded([node.clock.rate for node in self._nodes.values()]):
             self._simulator.observer.clocks_differ()
 

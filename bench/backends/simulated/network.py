@@ -40,7 +40,6 @@ RESPONSE_TIMEOUT_S = 5.0
 DETECTOR_ERROR_RATE = 0.1
 """Probability of each failure detector error: missing a lost peer, detecting it late, or a false alarm."""
 MAX_DETECTION_DELAY_S = 0.3
-"""Maximum delay of a late detection or a false alarm."""
 
 LOSSY_CUTS = (Mode.BLACKHOLE, Mode.REFUSE)
 
@@ -72,7 +71,7 @@ class InFlight(msgspec.Struct, frozen=True):
 
 
 class Stream:
-    """One connection. Once closed, it delivers nothing more."""
+    """One connection of a simulated link, with its messages in flight. Once closed, it delivers nothing more."""
 
     __slots__ = ("is_open", "last_s", "link", "unanswered", "unanswered_bytes", "waiting")
 

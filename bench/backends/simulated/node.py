@@ -150,7 +150,6 @@ class SimulatedNode:
             self.process.deliver(Stop())
 
     def wipe(self) -> None:
-        """Replace the disk with an empty one."""
         assert self.process is None, f"{self.name} is still running"
         self.disk = SimulatedDisk(self._simulator.engine.random(f"disk/{self.name}/{self._incarnations}"))
         self._simulator.observer.disk_replaced(self.name, Content())

@@ -19,7 +19,6 @@ from node.raft import Configuration
 from node.seeded_bugs import Parts
 
 POLL_S = 0.05
-"""The interval at which `drain_requests` looks for open requests."""
 
 
 class Simulator(Environment):

@@ -60,7 +60,6 @@ class Prometheus:
         self._last_alerts: list[Alert] = []
 
     def __str__(self) -> str:
-        """Return the URL, or the reason why the process exited."""
         return self.url if self._process.alive else self.describe_exit()
 
     def wait_until_ready(self) -> None:
