@@ -16,5 +16,4 @@ A command on a running cluster runs in a separate process. It calls `bench.contr
 which a method of `bench.control.commands.Commands` serves; list a new method in `NAMES` there.
 
 Commands hold no policy, and do not import each other. They share `common`, and print with `bench.report.console`.
-The larger commands are subpackages: `doctor`, `explore` and `measure`.
 """

@@ -21,7 +21,6 @@ from faults.errors import UserError, printable, require_known
 from faults.links import CLIENT
 
 POLL_S = 0.2
-"""The pause between two updates of `logs --follow`."""
 
 TimedLine = tuple[float, str]
 

@@ -131,7 +131,6 @@ def _table(runs: tuple[StoredRun, ...]) -> Table:
 
 
 def _outcome(run: StoredRun) -> str:
-    """Return rich markup for the run's verdict, or "-" if it ended without one, or else its state."""
     if verdict := run.manifest.verdict:
         return f"[{VERDICT_COLOURS[verdict]}]{verdict}[/]"
     state = run.state

@@ -58,7 +58,6 @@ if TYPE_CHECKING:
 OUTPUT_CLOSED = "ended because its output was closed"
 ALL_INTERFACES = "0.0.0.0"
 REFRESH_S = 0.3
-"""The pause between two updates of the table."""
 MAX_AUTO_CHECK_BYTES = 16 * 1024 * 1024
 """The maximum size of the evidence that is checked on exit; checking it takes a few seconds."""
 MAX_AUTO_REPORT_BYTES = 64 * 1024 * 1024

@@ -101,7 +101,6 @@ def _cells(row: Prerequisite, missing_colour: str) -> tuple[str, str, str]:
 
 
 def _probe(item: str, find: Callable[[], object]) -> Prerequisite:
-    """Return the row for `item`: ok with the result of `find`, or missing with the UserError that `find` raises."""
     try:
         return Prerequisite(item, True, str(find()))
     except UserError as error:

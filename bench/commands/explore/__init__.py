@@ -1,6 +1,1 @@
-"""The `explore` command.
-
-* `command`: the options and the progress output.
-* `summary`: the result as text, HTML and JSON.
-* `junit`: the result as JUnit XML.
-"""
+"""The `explore` command."""

@@ -108,7 +108,6 @@ def explore_command(shared: CaseOptions, **values: Any) -> None:
 
 
 def _prepare(shared: CaseOptions, options: ExploreOptions) -> Search:
-    """Fetch the system's programs, and return the search that the options select. A wrong name raises UserError."""
     seeds = ranges_of(select_seeds(options.seeds))
     faults = _names(options.faults)
     system = shared.system or DEFAULT_SYSTEM
@@ -174,7 +173,6 @@ def _file_and_names(rounds: str) -> tuple[str | None, list[str]]:
 
 
 def _explore(out: Console, search: Search, options: ExploreOptions, limit_s: float) -> None:
-    """Run the search, show its progress, and announce each new failure signature."""
     print_lines(out, "each case starts a cluster and runs rounds on it: short fault scenarios, which `list` describes")
     announced = set(search.result.signatures)
     reported = set(announced)

@@ -59,7 +59,6 @@ def writing_junit(file: Path | None, cases: Callable[[], Iterable[JunitCase]]) -
 
 
 def _is_stream(file: Path) -> bool:
-    """Return whether the file is a pipe or a device, such as /dev/stdout."""
     return file.exists() and not file.is_file() and not file.is_dir()
 
 

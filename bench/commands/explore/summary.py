@@ -66,7 +66,7 @@ class _Finding:
         return [*lines, f"replay: {replay}", *commands]
 
     def violation(self, *, names_round: bool = True) -> CheckResult:
-        """Return the failed check's result, with a note on how many cases hit it and in which round."""
+        """Return the failed check's result, with a note on how many cases reproduced it and in which round."""
         cases = count(self.seeds)
         where = detection_phase(self.failure) if names_round else ""
         notes = list(self.failure.result.notes)

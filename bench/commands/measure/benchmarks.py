@@ -29,11 +29,9 @@ DEADLINE_S = 60.0
 PROBES = 8
 """The number of clients that measure an outage."""
 PROBE_RATE = Rate(0.02)
-"""The pause between the writes of each probe client."""
 TIMEOUT_LATENCIES = 4
 """The probe timeout, in median latencies. It is short because a node may block one write and still serve the next."""
 MIN_TIMEOUT_S = 0.05
-"""The lower bound of the probe timeout."""
 KEY_COUNT = 1000
 VALUE = "x" * 100
 
@@ -95,7 +93,7 @@ class Measurement(NamedTuple):
     default_trials: int
     trials_per_cluster: int
     needs: tuple[str, ...] = ()
-    """A system without these capabilities has no samples."""
+    """The capabilities that a system needs for this measurement. Other systems are skipped."""
 
 
 MEASUREMENTS = {

@@ -2,8 +2,4 @@
 
 A mistake in a system config would otherwise appear much later, as an outage or as lost data. A failed step gives advice
 only if its evidence points to a cause.
-
-* `steps`: the steps, and the run that executes them.
-* `keys`: the requests that test a key-value store.
-* `results`: the result of a step.
 """

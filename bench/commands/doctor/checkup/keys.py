@@ -29,7 +29,7 @@ SMALL_VALUE = "hello"
 LARGE_VALUE_BYTES = 10_000
 """The size of the largest values that a search writes."""
 SERVING_TIMEOUT_S = 5.0
-"""The request timeout once the cluster has served a request. It allows for one election."""
+"""How long a request is retried once the cluster has served another. It allows for one election."""
 LATE_VALUE_TIMEOUT_S = 2.0
 LATE_VALUE = (
     "the system config addresses the right key, and the read was stale. If the store promises linearizable reads, "
@@ -197,7 +197,7 @@ class KeyProbe:
         raise _failure(problem, _limit_advice(limit), [write])
 
     def _try_size(self, size: int) -> Exchange:
-        """Write a small value, then `size` bytes to the same node, and return the latter. Retries a failure once."""
+        """Try to write `size` bytes, at most twice, on a node that has just accepted a small write."""
         problem = f"no node acknowledges even a small write, in the test of values of {size} bytes"
         for _ in range(2):
             small = self._until_served(Put(self.key, SMALL_VALUE), problem)[-1]
@@ -326,7 +326,7 @@ class KeyProbe:
         return function in self._definition.config.http_requests
 
     def _why_not_served(self, function: str, exchanges: Sequence[Exchange]) -> str:
-        """Return the config mistake that these failures point to. "" if none, or if `function` has ever succeeded."""
+        """Return advice on the config mistake that makes `function` fail, or "" if none shows or it once worked."""
         if function in self._served_functions:
             return ""
         for exchange in exchanges:
@@ -362,7 +362,6 @@ class KeyProbe:
         return self._violation(problem, advice, wrong, write, again)
 
     def _violation(self, problem: str, advice: str, wrong: Exchange, *later: Exchange) -> StepError:
-        """Return the error for a wrong read, with the anomaly that the checks would report for it."""
         is_outdated = wrong.response.result in (None, *self._values)
         anomaly = Anomaly.LOST_OR_STALE if is_outdated else Anomaly.CORRUPT_READ
         result = CheckResult("doctor", Verdict.INVALID, problem, anomaly=anomaly)
