@@ -56,7 +56,6 @@ class ControlServer:
         self._thread.join()
 
     def _close(self) -> None:
-        """Flush and close all connections."""
         for connection in list(self._sockets.values()):
             if connection.writable():
                 connection.handle_write()
@@ -114,7 +113,6 @@ def _authorize(token: str, keys: set[str]) -> None:
 
 
 def _command_response(decoder: msgspec.json.Decoder[Any], perform: Callable[[Any], object]) -> Response:
-    """Perform a command with the arguments in the request's body, and return its result or its error."""
     try:
         arguments = decoder.decode(request.get_data() or b"{}")
         return _json_response(perform(arguments))

@@ -18,7 +18,7 @@ from bench.systems.protocol import NodePlan
 
 ADDRESS_OR_PORT = re.compile(r"(?<![\w.])(?:\d+\.\d+\.\d+\.\d+:)?\d+(?![\w.])")
 MAX_EXTERNAL_COMMANDS = 200
-"""More requests than this come from a load generator. Each one that is recorded queries every node's status."""
+"""The limit on recorded requests, because each queries every node's status. More come from a load generator."""
 
 
 class ExternalCommands:
@@ -47,7 +47,6 @@ class ExternalCommands:
         return True
 
     def _is_repeatable(self, request: Request) -> bool:
-        """Return True, unless a join, leave or transfer names an unknown node, or a join has another address."""
         match request:
             case Join(node, address):
                 return node in self._cluster.nodes and address == str(self._cluster.backend.processes[node].plan.peer)

@@ -52,7 +52,6 @@ NAMES = (
 )
 """The commands. Each is a method of `Commands`, with "_" for "-"."""
 STATUS_EVENTS = 50
-"""The number of recent events in a status."""
 CommandHandler = tuple[Any, Callable[[Any], dict[str, Any]]]
 """The type of a command's arguments, and the function that performs it."""
 
@@ -216,7 +215,7 @@ class Commands:
         return self._application_row(name)
 
     def output(self, name: str, first_line: Annotated[int, msgspec.Meta(ge=0)] = 0) -> dict[str, Any]:
-        """Return an application's `lines` from `first_line` on, and any `exit_code`, which then cannot fail the run."""
+        """Return an application's output from `first_line` on, and its exit code. Marks an exit as expected."""
         applications = self._backend.processes.applications
         application = applications[require_known("application", name, applications)]
         exit_code = application.exit_code  # First, so that no line can follow.

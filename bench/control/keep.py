@@ -57,7 +57,7 @@ class KeepCluster:
 def replay_until_kept(
     record: Callable[[OnFailure], Run], attempts: int, on_miss: Callable[[Run], None]
 ) -> Iterator[Run]:
-    """Call `record` up to `attempts` times and yield each run. The first failing cluster stays up for inspection.
+    """Run a case with `record` up to `attempts` times, and yield each run. The first failing cluster stays up.
 
     `on_miss` gets each run whose cluster was not kept. Exits the program if SIGTERM or SIGHUP stops the kept cluster.
     """

@@ -23,7 +23,6 @@ from faults.install.go_build import user_folder
 
 STATE_DIR_VARIABLE = "BENCH_STATE_DIR"
 DEFAULT_NAME = "default"
-"""The name of a cluster without --name."""
 LOCK_TIMEOUT_S = 0.5
 """Not zero, because `is_taken` holds the lock briefly."""
 NAME = re.compile(r"[a-z0-9][a-z0-9-]{0,31}")

@@ -1,4 +1,4 @@
-"""A cluster that other terminals control, until a command or a signal ends it."""
+"""The start and end of a cluster's control API and of its entry in the registry."""
 
 import contextlib
 import os

@@ -89,7 +89,6 @@ class _Trace:
 
 
 def _latest_state_lines(trace: mmap.mmap, start: int, end: int) -> list[bytes]:
-    """Return the last line of each of `STATE_EVENTS` between two offsets, in the order of the trace."""
     offsets = [trace.rfind(f'"event":"{event}"'.encode(), start, end) for event in STATE_EVENTS]
     found = sorted(offset for offset in offsets if offset >= 0)
     return [trace[_start_of_line(trace, offset) : trace.find(b"\n", offset)] for offset in found]

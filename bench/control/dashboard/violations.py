@@ -33,7 +33,10 @@ class RunningChecks:
         self._violation: CheckResult | None = None
 
     def violation(self) -> CheckResult | None:
-        """Return the worst violation or ERROR so far, or None. If checks cannot run: the last one, or UNKNOWN."""
+        """Return the worst violation or ERROR so far, or None.
+
+        If the run is too large or the checks crash, returns the violation found earlier, or else an UNKNOWN result.
+        """
         size = store.read(self._folder).evidence_bytes
         if size > MAX_BYTES:
             return self._violation or self._not_checked("the run has become too long")
