@@ -10,7 +10,6 @@ from bench.systems.files import with_referenced_files
 from bench.systems.spec import SystemSpec
 
 Contents = dict[str, tuple[bytes, bool]]
-"""Each file's content and whether it is executable, by relative path."""
 
 
 def contents_of(first: Path) -> Contents:

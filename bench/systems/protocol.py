@@ -172,7 +172,7 @@ class SystemDefinition(abc.ABC):
 
     def __init__(self, name: str) -> None:
         self.name = name
-        """The text of its `SystemSpec`."""
+        """The system's name as a user types it, such as "etcd@3.5.2"."""
 
     def has_changed(self) -> bool:
         """Return whether any source file has changed since it was loaded."""
@@ -183,7 +183,7 @@ class SystemDefinition(abc.ABC):
         return ()
 
     def uses_setting(self, setting: str) -> bool:
-        """Return whether a field of `NodeSettings` reaches the nodes. If one Raft timeout does, all three count."""
+        """Return whether the system's nodes use this field of `NodeSettings`. The three Raft timeouts count as one."""
         return True
 
     def effective_settings(
@@ -288,7 +288,7 @@ class System(abc.ABC):
         return None
 
     def running_helpers(self, node: NodePlan) -> AbstractContextManager[Callable[[], Iterable[str]]]:
-        """Run the config's `helpers`, which no fault hits, during the block. Yields a function listing their exits."""
+        """Run the cluster's auxiliary programs during the block. Yield a function that describes those that exited."""
         return nullcontext(lambda: ())
 
     def is_ready(self, node: NodePlan) -> bool:

@@ -24,7 +24,7 @@ from bench.systems.sessions import HttpConnection, ThreadLocalSession
 from faults.network.http_client import HttpClient, HttpResponse
 
 STATUS_TIMEOUT_S = 1.0
-"""`System.status` waits for about a second."""
+"""The timeout of a status request, as `System.status` specifies."""
 LIMITS = (
     "bytes_per_message",
     "entries_in_flight",
@@ -121,7 +121,6 @@ class KonsulSystem(System):
     # Data files
 
     def data_files(self, node: NodePlan) -> Mapping[str, list[Path]]:
-        """Return the node's files under "log" (its SQLite database and journal) and "snapshots"."""
         paths_by_kind = {"log": node.data.glob("*"), "snapshots": (node.data / "snapshots").rglob("*")}
         return {kind: [path for path in paths if path.is_file()] for kind, paths in paths_by_kind.items()}
 

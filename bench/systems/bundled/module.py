@@ -36,8 +36,6 @@ replace(multiprocessing_logging, "multiprocessing", CONTEXT, version=LIBRARY)
 
 
 class _NodeLogForwarder(logging.Handler):
-    """A handler that tags records with the node's name and forwards them."""
-
     def __init__(self, target: logging.Handler, node: str) -> None:
         super().__init__()
         self._target = target

@@ -29,7 +29,7 @@ INCONCLUSIVE_S = 10.0
 """How long any other symptom must persist, before the timeout scale is applied."""
 PROBE_TIMEOUT_S = 0.5
 BUSY_SHARE = 0.2
-"""A cluster that uses this share of a core is still starting, and may yet open its ports."""
+"""The share of a core above which a cluster counts as still starting, so that it may yet open its ports."""
 MAX_QUOTED_CHARS = 300
 TLS_ADVICE = "make both sides use TLS, with certificates that the other trusts"
 CLIENT_USES_TLS = re.compile(rb"(?i)ssl|tls|https")
@@ -175,7 +175,6 @@ def _get(address: Address, tls: Tls | None) -> int:
 
 
 def _is_alert(error: OSError) -> bool:
-    """Return whether the peer rejected the handshake with a TLS alert."""
     return isinstance(error, ssl.SSLError) and "ALERT" in str(error)
 
 

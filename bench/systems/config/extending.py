@@ -55,7 +55,6 @@ def _names_in(keys: Mapping[str, Any], table: str) -> set[str]:
 
 
 def _with_absolute_scripts(command: str, folder: Path) -> str:
-    """Return `command` with absolute paths for the Python scripts in `folder`, so that it can run elsewhere."""
     for script in folder.glob("*.py"):
         command = re.sub(rf"(?<!\S){re.escape(script.name)}(?!\S)", shlex.quote(str(script)), command)
     return command

@@ -26,11 +26,11 @@ from faults.errors import UserCodeError, UserError
 from faults.links import Address
 
 PROGRAMMING_ERRORS = (NameError, TypeError, AttributeError, ImportError, NotImplementedError)
-"""If the client file itself raises these, it has a bug, and the database is not at fault."""
+"""The errors that mean a bug in the client file, and not in the database, if that file itself raises them."""
 DATA_ERRORS = (KeyError, IndexError, ZeroDivisionError, OverflowError, UnicodeError, JSONDecodeError, InvalidURL)
 """Errors in handling a key, a value or a response. A bug in the client file causes them, but so may a node's error."""
 MOCKS = ("responses.", "requests_mock.", "respx.", "vcr.", "httpretty.", "pytest_socket.", "unittest.mock.")
-"""An error from one of these modules comes from the user's test, not from a node."""
+"""The mocking libraries. An error from one of them comes from the user's test, not from a node."""
 MAX_REASON_CHARS = 240
 RUN = "run: "
 """The prefix of a `requires` that is a list of commands."""
@@ -119,7 +119,6 @@ class ClientFile:
         return isinstance(error, self.definitely_failed) and not (is_built_in and self.may_be_bug(error))
 
     def _raises_on_purpose(self, error: BaseException) -> bool:
-        """Return whether the exception comes from a `raise` statement in this file."""
         entry = error.__traceback__
         while entry and entry.tb_next:
             entry = entry.tb_next
@@ -222,7 +221,6 @@ class FunctionConnection:
 
 
 def _awaited(result: object) -> object:
-    """Run the result of an `async` function to its end, and return any other result unchanged."""
     if inspect.iscoroutine(result):
         return asyncio.run_coroutine_threadsafe(result, _event_loop()).result()
     return result

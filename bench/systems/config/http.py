@@ -81,7 +81,6 @@ def parse_response(config: SystemConfig, request: Request, status: int, content:
 
 
 def _excerpt(body: bytes) -> str:
-    """Return a body as one line, without its middle if it is long."""
     return without_middle(" ".join(body.decode(errors="replace").split()), QUOTED_BODY_BYTES)
 
 

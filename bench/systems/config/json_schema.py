@@ -62,14 +62,12 @@ def _for_toml(key: Schema) -> Schema:
 
 
 def _docstring_of(kind: type[msgspec.Struct], attribute: str) -> str:
-    """Return the docstring of an attribute, from the nearest class that has one, or ""."""
     structs = (base for base in kind.__mro__ if base.__module__.startswith("bench."))
     return next(filter(None, (_docstrings(base).get(attribute) for base in structs)), "")
 
 
 @cache
 def _docstrings(kind: type) -> dict[str, str]:
-    """Return the string that follows each annotated attribute in the source of a class."""
     (definition,) = ast.parse(inspect.getsource(kind)).body
     assert isinstance(definition, ast.ClassDef)
     docstrings = {}

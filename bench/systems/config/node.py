@@ -35,9 +35,8 @@ from faults.processes.managed import run_program, wipe
 from faults.unpatched import time
 
 QUERY_TIMEOUT_S = 1.0
-"""`System.status` waits for about a second."""
+"""The timeout of a status query, as `System.status` specifies."""
 RETRY_S = 0.1
-"""The pause between two attempts of the action `started`."""
 ADDRESS = re.compile(r"[\w.-]+:\d+")
 LOCAL_URL = re.compile(r"http://(?P<address>127[.\d]+:\d+)(?P<path>/[^#]*)")
 URL = re.compile(r"https?://[^/?]+")

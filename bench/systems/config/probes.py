@@ -98,7 +98,7 @@ def _why_reads_fail(definition: Definition, client: ConfiguredConnection, worklo
 
 
 def _check_paths(definition: Definition, function: str, response: Response, body: bytes) -> None:
-    """Raise UserError if the config's JSON path misses the index, or misses a probe value that is in `body`."""
+    """Raise UserError if a JSON path in the config fails to find the key's version or the test value in `body`."""
     template = definition.config.http_requests.get(function)
     if isinstance(template, GetRequest) and response.result != PROBE_TEXT:
         written = PROBE_TEXT.encode()

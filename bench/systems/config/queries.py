@@ -37,7 +37,6 @@ class Queries:
         raise CallError(str(error), error.response.outcome)
 
     def _timed(self, key: Hashable, query: Callable[[], Any]) -> Any:
-        """Return the query's result, and record under `key` whether it timed out."""
         deadline_s = time.monotonic() + self._timeout_s
         has_timed_out = False
         try:

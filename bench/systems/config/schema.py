@@ -445,7 +445,6 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
 
     @property
     def scheme(self) -> str:
-        """The scheme of a URL at the client port."""
         return "http" if self.tls is None else "https"
 
     @property
@@ -546,7 +545,6 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
         return [f"{name}{part}" for name in ports for part in ("", ".host", ".port")]
 
     def _node_fields(self) -> list[str]:
-        """Return the names of the template fields that have a value for each node."""
         public = [f"{name}.public" for name, use in self.all_ports.items() if "clients" in use]
         ports = dict.fromkeys((*self.all_ports, "client"))
         return [*FIELDS, *self._addresses([*ports, "public", *public]), *self.options]

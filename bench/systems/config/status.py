@@ -150,7 +150,6 @@ class StatusReader:
         return (known[word] for word in words if word in known)
 
     def _names_by_address_part(self) -> dict[str, str]:
-        """Return the node's name for each host and port number that belongs to one node only."""
         owners: dict[str, set[str]] = defaultdict(set)
         for peer in self._peers.values():
             for host, port in peer.ports.values():
@@ -172,7 +171,6 @@ def _address_or_id(result: object) -> str:
 
 
 def _role(reported: Mapping[str, Any], node: str, leader: str | None) -> str:
-    """Return the Raft role in `reported`, or else infer it by comparing `node` with `leader`."""
     if reported.get("role"):
         return str(reported["role"]).capitalize()
     if leader is None:

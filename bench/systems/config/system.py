@@ -50,8 +50,6 @@ Stage = Literal["actions", "service", "leader", "members"]
 
 
 class ConfiguredSystem(System):
-    """The adapter for the nodes of a system config."""
-
     definition: Definition
 
     def __init__(self, definition: Definition) -> None:
@@ -113,7 +111,7 @@ class ConfiguredSystem(System):
         return running
 
     def _await_earlier_roles(self, node: NodePlan, timeout_s: float) -> None:
-        """Wait until the roles in the node's `after` key are ready. Only a first start raises DidNotStartError.
+        """Wait for the roles that must start before this node. A timeout raises DidNotStartError at its first start.
 
         Later, one node of each role is enough, because a fault may keep the others from starting.
         """

@@ -11,7 +11,7 @@ from faults.processes import proc
 from faults.unpatched import time
 
 FOLDER = Path("/tmp")
-"""The JVM ignores TMPDIR for this."""
+"""The folder of the JVM's attach socket, regardless of TMPDIR."""
 REQUEST = b"1\0threaddump\0\0\0\0"
 """The protocol's version, the command, and three empty arguments."""
 POLL_S = 0.01

@@ -13,7 +13,7 @@ from bench.systems.stacks.threads import Frame, NoStacksError, Thread, output_of
 from faults.processes import proc, tracing
 
 SIGNAL_OFFSET = 9
-"""The hook handles this real-time signal."""
+"""The signal that the hook handles, as an offset from SIGRTMIN."""
 STANDARD = re.compile(r"<frozen |.*/lib/python3[\d.]*t?/(?!.*-packages/)")
 READ_ATTEMPTS = 3
 """Py-spy does not stop the process, so a read can fail when a thread exits."""

@@ -116,7 +116,6 @@ def _from_protobuf(kind: str, encoded: bytes) -> Message:
 
 
 def _protobuf_fields(encoded: bytes) -> Iterator[tuple[int, Any]]:
-    """Yield the number of each field, with its integer or its bytes."""
     position = 0
     while position < len(encoded):
         tag, position = _varint(encoded, position)

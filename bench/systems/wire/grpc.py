@@ -98,7 +98,6 @@ def _whole_message(received: bytes) -> bytes | None:
 
 
 def _take_frame(stream: Incoming) -> Parser[Http2Frame]:
-    """Take a frame, and return it without padding and priority."""
     header = yield from stream.take(FRAME_HEADER.size)
     length, kind, flags, stream_id = FRAME_HEADER.unpack(header)
     payload = yield from stream.take(int.from_bytes(length))

@@ -1,4 +1,4 @@
-"""HTTP/1. A request names its key in the same way as the system's own `put`, or belongs to etcd's gateway."""
+"""Decoding of HTTP/1 requests, to find the keys that they write."""
 
 import re
 import sys
@@ -17,7 +17,7 @@ from bench.workloads.key_value.requests import Get, WriteRequest
 BEGINNING = re.compile(rb"[A-Z]+ \S+ HTTP/1\.")
 SUCCESS = re.compile(rb"HTTP/1\.[01] (?!202)(2|30[123])")
 REFUSAL = re.compile(rb"HTTP/1\.[01] (30[78]|(?!408|429)4)")
-"""A timeout or an exhausted quota may come after the write."""
+"""The statuses of a request without effect. Not 408 or 429: a timeout or an exhausted quota may follow the write."""
 NOT_FOUND = re.compile(rb"HTTP/1\.[01] 404")
 RECURSIVE = re.compile(r"\?recurs(e|ive)(=|=1|=[Tt]rue)?")
 

@@ -67,7 +67,6 @@ class ZooKeeperDecoder:
 
 
 def _single_write(command: str, arguments: io.BytesIO) -> Write:
-    """Decode a create, setData or delete that is not part of a transaction."""
     write, mode_or_version = _read_operation(command, arguments)
     if command == "create" and mode_or_version in SEQUENTIAL:
         return write._replace(keys=(), ranges=tuple((f"{key}0", f"{key}:") for key in write.keys))  # ":" follows "9".
@@ -119,7 +118,7 @@ def _read_bytes(source: io.BytesIO) -> bytes:
 
 
 def _complete_refusal(complete: Complete, outcome: Outcome) -> None:
-    """Complete an ephemeral create only if it was refused. Otherwise its znode can still vanish at any time."""
+    """Pass an ephemeral create's outcome to `complete` only if it failed. A created znode can vanish at any time."""
     if outcome is Outcome.FAILED:
         complete(outcome)
 

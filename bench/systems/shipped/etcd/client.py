@@ -158,7 +158,7 @@ def watch(address: Address, revision: int) -> Iterator[Any]:
 
 
 def transact(http: HttpClient, steps: list[tuple[str, str, int]]) -> object:
-    """Read all keys at one revision, and write the longer lists unless one of the keys has changed since."""
+    """Run a list-append transaction: read all keys at one revision, and write unless one has changed since."""
     keys = list({key for _, key, _ in steps})
     found = send(http, "/v3/kv/txn", {"success": [{"request_range": {"key": encode(key)}} for key in keys]})
     old_texts = {}

@@ -42,7 +42,7 @@ def ready(db: Connection) -> object:
 
 
 def members(db: Connection) -> object:
-    """Return the addresses for clients of the nodes in this node's component."""
+    """Return the client addresses of the nodes in this node's Galera component (its side of any partition)."""
     cursor = db.cursor()
     cursor.execute("SHOW STATUS LIKE 'wsrep_incoming_addresses'")
     return cursor.fetchone()[1]

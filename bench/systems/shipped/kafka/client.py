@@ -1,4 +1,4 @@
-"""One partition is the log, and its offsets are the positions."""
+"""A Kafka client for the log workload. One partition is the log, and its offsets are the positions."""
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 

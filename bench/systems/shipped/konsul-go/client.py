@@ -37,7 +37,7 @@ def cas(http: HTTPConnection, key: str, value: str, expected: int) -> object:
 
 
 def delete(http: HTTPConnection, key: str, expected: int | None) -> bool | Response:
-    """Delete only at a known index, because Konsul does not report whether the key existed."""
+    """Delete the key with a compare-and-set, because a plain delete does not report whether the key existed."""
     if expected is not None:
         return delete_at(http, key, expected)
     while True:
@@ -49,7 +49,7 @@ def delete(http: HTTPConnection, key: str, expected: int | None) -> bool | Respo
 
 
 def delete_at(http: HTTPConnection, key: str, index: int) -> bool:
-    """Delete the key if it has this index, and return whether it had."""
+    """Delete the key if its modify index is `index`. Return whether it was deleted."""
     return send(http, "DELETE", f"/kv/{quote(key, safe='')}?cas={index}") is not None
 
 

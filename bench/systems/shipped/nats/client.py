@@ -1,4 +1,4 @@
-"""One replicated stream is the log, and its sequence numbers are the positions."""
+"""A NATS client for the log workload. One replicated stream is the log, and its sequence numbers are the positions."""
 
 import hashlib
 import json
