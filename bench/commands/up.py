@@ -226,7 +226,7 @@ def _run(spec: RunSpec, runs: Path, options: UpOptions) -> None:
 
 
 def _print_result(run: store.StoredRun) -> None:
-    """Print the run's result. Store its steps as a case if it was checked, and its report unless it is too large."""
+    """Print the result of `up`. Save its commands as a case if it was checked, and its report if not too large."""
     if run.manifest.verdict:
         interactive.store_case(run)
     print_last("\n".join(map(printable, interactive_result(run))))

@@ -221,7 +221,7 @@ class SystemDefinition(abc.ABC):
         return missing.reason if missing else None
 
     def why_nothing_to_check(self) -> str | None:
-        """Return why no run can be VALID, or None if the system has a workload or reports its leader or members."""
+        """Return why there is nothing to check, or None if the system has a workload, a leader or a member list."""
         if all(map(self.why_unsupported, ("workload", "members", "leader"))):
             return f"{self.why_unsupported('workload')}; for a cluster without data, add [members] or [leader]"
         return None
