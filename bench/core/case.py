@@ -26,7 +26,6 @@ from faults.kinds.base import Name
 from faults.links import Mode
 
 VERSION = 3
-"""The version of the JSON format."""
 
 VALID_VALUES = {
     "kind": ["schedule", "rounds", "steps"],
@@ -310,7 +309,10 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
         return found.with_timeout_scale(self.settings.timeout_scale).with_disk(self.settings.disk)
 
     def shrunk_from(self, larger: Case) -> Case:
-        """Return a copy that records `larger`, or the original of `larger`, as its unshrunk case, unless identical."""
+        """Return a copy that stores the case it was shrunk from: `larger`, or its original if that was shrunk too.
+
+        Nothing is stored if both cases have the same body and plan.
+        """
         found = larger.found or larger
         is_same = found.body == self.body and found.plan == self.plan
         return msgspec.structs.replace(self, found=None if is_same else found)

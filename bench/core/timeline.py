@@ -98,7 +98,7 @@ class RoundsStopped(Record, frozen=True):
 
     why: str
     cause: StopCause | None = None
-    """None if the run is still undecided, so that the skipped part is missing from its result."""
+    """The failure that stopped the rounds, or None if they stopped without one, leaving the run incomplete."""
 
     @property
     def phrase(self) -> str:
@@ -385,7 +385,6 @@ class ViewsPolled(Record, frozen=True):
     since_s: float
     views: tuple[View, ...]
     has_leader: bool = False
-    """Whether the system reports a leader."""
     advertised: tuple[tuple[str, str], ...] = ()
     """Pairs of a node and the leader to which it directs clients.
 
@@ -520,7 +519,7 @@ class UnrecordedRequest(NodeRecord, frozen=True):
     is_understood: bool = False
     """Whether it changes no data but `keys` and `ranges`."""
     is_in_block: bool = False
-    """Whether it arrived during a block of `Cluster.record` that does not describe it for the built-in checks."""
+    """Whether it arrived during a ``with cluster.record(...)`` block that does not fully declare its effect."""
     effect: RequestEffect = RequestEffect.UNKNOWN
     digests: tuple[int, ...] = ()
     """The `value_digest` of each value that it sets. Empty if any is unknown, as for INCR."""
@@ -554,10 +553,7 @@ class RecordingBegan(Record, frozen=True):
 
 
 class RecoveryBegan(Record, frozen=True):
-    """The start of a recovery phase, once all faults are healed.
-
-    Its clients have the numbers from `first_client` on.
-    """
+    """The start of a recovery phase, after all faults are healed. Its clients are numbered from `first_client` on."""
 
     workload: str
     first_client: int
@@ -601,7 +597,7 @@ class Stall(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     nodes: tuple[str, ...] = ()
     details: tuple[str, ...] = ()
     is_about_views: bool = False
-    """Whether only the nodes' views were wrong."""
+    """Whether the only problem was that the nodes disagreed about the members or the leader."""
 
 
 class StallOutcome(StrEnum):
@@ -629,7 +625,6 @@ class RecoveryFinished(Record, frozen=True):
     since_s: float
     stall: Stall | None = None
     outcome: StallOutcome | None = None
-    """None if there was no stall."""
 
 
 # The bench itself

@@ -15,7 +15,6 @@ from bench.core.violation import FailureSignature, Precondition
 from faults.arguments import convert_fields
 
 NO_BENCH_FAILURE = "no_bench_failure"
-"""The name of the check that the bench caused no unintended fault."""
 
 
 class Verdict(StrEnum):

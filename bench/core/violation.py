@@ -36,7 +36,7 @@ class FailureSignature(NamedTuple):
     symptom: str
     """The anomaly, the kind of crash, or what an outage lacked, as in "no writes"."""
     place: str = ""
-    """The state of the affected node, if that is more informative than the faults."""
+    """A phrase such as "on an isolated node", which replaces the faults in the signature's name. Often ""."""
     faults: tuple[str, ...] = ()
     """The kinds of the faults around it, the likeliest cause first."""
 

@@ -35,7 +35,7 @@ ClientGenerator = Generator[Request | Callable[[], Request], Operation, None]
 """An `OpGenerator` that may also yield a function, which chooses the request after the client's pause."""
 NextRead = Callable[[Operation], Request | None]
 Unread = Callable[[Evidence, Collection[str], float], Sequence[Request]]
-"""A pure function of the evidence, some nodes and a time: see `Workload.unread`."""
+"""The type of `Workload.unread`: it returns the final reads that some nodes have not served since a given time."""
 
 
 class KeyState(NamedTuple):
@@ -221,7 +221,6 @@ class ClientState:
         return self._next is None
 
     def on_response(self, operation: Operation) -> None:
-        """Process the completed operation, and choose the next request and node."""
         self.accesses |= {operation.request.access}
         if operation.outcome is Outcome.OK:
             if operation.request.access in (Access.WRITE, Access.ADMIN):

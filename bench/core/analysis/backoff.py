@@ -16,7 +16,7 @@ from faults.links import CLIENT, Link, Mode
 MAX_BACKOFF_S = 120.0
 """TCP's longest pause between retransmissions."""
 ABANDON_S = 70.0
-"""The time within which a node must give up a connection that stays silent. Timeouts of 60 s are common."""
+"""The seconds within which a correct node must close a silent connection. Timeouts of 60 s are common."""
 
 
 def backoff_periods(timeline: Sequence[Record]) -> list[Period]:
@@ -35,7 +35,6 @@ def backoff_end_s(timeline: Sequence[Record]) -> float:
 
 
 def _with_dropped_packets(periods: Sequence[Period]) -> Iterator[Period]:
-    """Yield the periods of the healed faults that dropped packets."""
     refusals = {(period.target, period.until_s) for period in periods if _is_cut(period, Mode.REFUSE)}
     for period in periods:
         target = period.target

@@ -124,7 +124,7 @@ class Membership(dict[str, MemberState]):
         return is_undone or is_confirmed or self.get(node) is not MemberState.MEMBER
 
     def _is_removed_before_joins(self, node: str) -> bool:
-        """Return whether the bench ever kept the node down, as `bench.backends.live.joins` does to re-add it."""
+        """Return whether the bench ever kept the node down, which it does when it removes a node to add it again."""
         return any(record.node == node for record in select(self._timeline, StartSuppressed))
 
     def _member_state(self, node: str, *, is_held_back: bool) -> MemberState:

@@ -45,7 +45,6 @@ class Period(NamedTuple):
 
     @property
     def kind(self) -> str:
-        """The kind of fault, such as "kill", or "" if there is no fault."""
         return self.fault.kind if self.fault else ""
 
     @property
@@ -58,7 +57,6 @@ class Period(NamedTuple):
 
     @property
     def nodes(self) -> tuple[str, ...]:
-        """The node, or both ends of the link."""
         return self.target if isinstance(self.target, Link) else (self.target,)
 
     @property
@@ -92,7 +90,7 @@ def cluster_fault_periods(evidence: Evidence) -> list[Period]:
 
 
 def with_permanent_strands(periods: Sequence[Period]) -> Iterator[Period]:
-    """Yield the periods. That of a `Strand(forever=True)`, which blackholes connections, lasts until a link reset."""
+    """Yield the fault periods, extending each `Strand(forever=True)` (silenced connections) until its link's reset."""
     resets = [period for period in periods if isinstance(period.fault, Reset)]
     for period in periods:
         if isinstance(period.fault, Strand) and period.fault.forever:
@@ -243,7 +241,7 @@ def _suspects(begun: Sequence[RoundEnded], appeared_s: float) -> Sequence[RoundE
 
 
 def last_correct_s(result: CheckResult, default_s: float) -> float:
-    """Return when the violation's second-to-last cited operation, taken as the last correct one, was invoked.
+    """Estimate when the system was last correct: the invocation of the violation's second-to-last cited operation.
 
     The cause comes after that time. With only one cited operation, return its time, and with none `default_s`.
     """

@@ -12,7 +12,7 @@ from faults.kinds import Cut
 from faults.phrases import listed
 
 LONG_PARTITION_S = 2.0
-"""A shorter partition may be meant to go unnoticed."""
+"""The shortest partition that should change a member list. A system may ignore a shorter one by design."""
 
 
 class Disagreement(NamedTuple):

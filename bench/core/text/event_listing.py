@@ -50,7 +50,6 @@ def _fold_repeats(rows: Iterable[_Row]) -> Iterator[Event]:
 
 
 def _rows(evidence: Evidence) -> list[_Row]:
-    """Return the events and operations until the scenario ends, in time order."""
     rows = [_Row(event) for event in _events(evidence, "start", "stop", "role")]
     if not any(evidence.traces.values()):
         rows += map(_Row, (*of_reported_leaders(evidence.timeline), *of_divergence({}, evidence.timeline)))

@@ -70,8 +70,6 @@ def time_limits(seconds: float) -> Iterator[Limit]:
 
 
 class _TimedBlock:
-    """A stopwatch for a ``with`` block that has a time limit."""
-
     def __init__(self) -> None:
         self._began_s = time.monotonic()
         self._began_awake_s = stalls.awake_s()
@@ -119,7 +117,6 @@ class _Interrupter:
             raise TimeLimitError(self._seconds)
 
     def watch(self) -> None:
-        """Repeatedly signal the main thread while the timed block is over its limit. Returns once `ended` is set."""
         while not self.ended.is_set():
             block = self.block
             left_s = self._seconds - block.spent_s() if block else self._seconds
