@@ -185,10 +185,7 @@ def _despite_other_clients(violation: CheckResult, check: AnyCheck, evidence: Ev
 
 
 def name_of(check: AnyCheck) -> str:
-    """Return the check's name in a stored run.
-
-    That is the function's name. A user's check gets the prefix "own:", so that it cannot shadow a built-in one.
-    """
+    """Return the name under which a run stores the check. A user's check gets the prefix "own:" to avoid clashes."""
     name = getattr(check, "__name__", type(check).__name__)
     return name if BUILT_IN_CHECKS.get(name) is check else f"{USER_PREFIX}{name}"
 

@@ -7,7 +7,6 @@ from pathlib import Path
 from faults.errors import UserError, require_utf8
 
 RUNS = "BENCH_RUNS"
-"""The environment variable that names the runs folder."""
 
 
 def runs_folder() -> Path:
@@ -16,7 +15,6 @@ def runs_folder() -> Path:
 
 
 def runs_path() -> Path:
-    """Return the runs folder without creating it."""
     return Path(os.environ.get(RUNS) or "runs")
 
 

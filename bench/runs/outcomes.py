@@ -33,7 +33,6 @@ from bench.runs.checking import CRASHED, OUTCOME
 from bench.runs.manifest import Manifest, RunKind
 
 MAX_PENDING_SHOWN = 5
-"""The number of pending operations that the result for a violated invariant cites."""
 
 # The values of an outcome's `rule`.
 FAILED_WAIT = "wait"

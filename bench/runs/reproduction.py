@@ -191,8 +191,9 @@ def why_inconclusive(run: Run, round_name: str, *, needs_precondition: bool = Tr
 class Reproduction:
     """The attempts to reproduce a case's stored violation. `ignored` signatures do not affect the exit status.
 
-    It counts as fixed after `needed` attempts that have met the precondition; by default, as many as its rate requires.
-    Shrinking can swap one bug for another, so the original case must then pass one such attempt too.
+    The violation counts as fixed after `needed` clean attempts that have met the precondition; by default, as many as
+    its reproduction rate requires. Shrinking can swap one bug for another, so the original case must then pass one such
+    attempt too.
     """
 
     def __init__(self, case: Case, ignored: Collection[str] = (), needed: int | None = None) -> None:
@@ -234,7 +235,6 @@ class Reproduction:
 
     @property
     def failed(self) -> list[Run]:
-        """The runs that have reproduced the violation."""
         own = [run for run in self._runs if find_in(run.results, self._violation)]
         return own + (self._original.failed if self._original else [])
 

@@ -192,10 +192,7 @@ def worst_run(runs: Iterable[Run]) -> Run:
 
 
 class Session:
-    """A run in progress.
-
-    `open_run` calls its steps in order. Without a started cluster, no test or recovery phase runs.
-    """
+    """A run in progress, whose steps `open_run` calls in order. If the cluster fails to start, no test runs."""
 
     run: Run
     """The result of a stored run, once the block of `open_run` has ended."""
@@ -301,7 +298,6 @@ class Session:
         return self._cluster
 
     def live_cluster(self) -> LiveCluster:
-        """Return the cluster of a run on real processes. Raises the error that prevented its start, if any."""
         cluster = self.started_cluster()
         assert isinstance(cluster, LiveCluster)
         return cluster

@@ -18,7 +18,7 @@ from faults.errors import UserError
 ISOLATED = (f"--config-file={os.devnull}", "--noconftest", "--import-mode=importlib")
 PLUGINS = ("-p", "bench.pytest_plugin", "-p", "no:cacheprovider", "-p", "no:faulthandler")
 QUIET = ("-qq", "--no-summary", "--capture=no")
-"""The command explains the run itself."""
+"""Options that silence pytest, because `replay` prints its own explanation of the run."""
 
 
 def replay_scenario(

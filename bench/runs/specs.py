@@ -105,7 +105,10 @@ class RunSpec:
     diagnose: bool = False
     """Whether a recovery phase that stalls waits longer and restarts all nodes, to find out what ends the outage."""
     probes_service: bool = True
-    """False if the test's own load tries every node. A run without a recovery phase gets no probes either."""
+    """Whether the bench sends extra requests to detect outages. Needless if the test's load tries every node.
+
+    A run without a recovery phase never sends them.
+    """
     max_checked_bytes: float = math.inf
     """A run with more evidence is stored without a verdict, which the command `check` adds on request."""
     on_slow_start: Callable[[str], None] | None = None

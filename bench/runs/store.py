@@ -69,9 +69,9 @@ MIB = 1024 * 1024
 BLOCK_BYTES = 512
 """The unit of `st_blocks`."""
 MAX_NAME_LENGTH = 100
-"""The length at which the name of a scenario's folder is cut, because file systems refuse long names."""
+"""The length at which the folder name of a test or case is cut, because file systems refuse long names."""
 UNSAFE_IN_NAME = re.compile(r"[^A-Za-z0-9_.,+=-]|^\.+")
-"""Includes brackets, because Redis treats the path of its configuration as a pattern."""
+"""Characters to replace in a folder name. They include brackets, because Redis treats its config path as a glob."""
 DECODE_ERRORS = (msgspec.MsgspecError, ValueError, RecursionError)
 
 
@@ -155,7 +155,6 @@ class Recording:
         return folder
 
     def trace_file(self, node: str) -> Path:
-        """Return the file to which a live node writes its trace."""
         self.node_folder(node)
         return self.folder / TRACE.format(node)
 
@@ -314,7 +313,7 @@ class StoredRun:
         return _load(self.folder / VERDICT, msgspec.json.Decoder(CheckResults).decode)
 
     def evidence(self) -> Evidence:
-        """Return the evidence.
+        """Return the run's history, timeline and traces.
 
         The evidence of a running cluster is cut off at the time of this call. Its files are read one after another, so
         a later file could otherwise show an effect whose cause an earlier file lacks.
