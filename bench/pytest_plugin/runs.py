@@ -234,7 +234,6 @@ class ClusterRun:
         return failure
 
     def _finish(self) -> Run:
-        """Stop the cluster, and return its checked run."""
         self._stage = "stopped"
         self._exits.close()
         exit_if_terminated(self._keep_cluster, self._session.run)
