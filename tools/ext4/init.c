@@ -1,6 +1,6 @@
-/* The only process of the virtual machine. For each line of /sequences, it plays the calls on a new ext4, copies the
+/* The only process of the virtual machine. For each line of /sequences, it runs the calls on a new ext4, copies the
  * disk as it is at that moment, mounts the copy, which replays the journal, and prints the files.
- * tests/unit/faults/disk/ext4.py explains the calls, and plays them on the model. */
+ * tests/unit/faults/disk/ext4.py explains the calls, and runs them on the model. */
 #define _GNU_SOURCE
 #include <fcntl.h>
 #include <ftw.h>
@@ -30,7 +30,7 @@ static void copy_disk(const char *from, const char *to) {
     close(source), close(target);
 }
 
-static void play(const char *text) {
+static void run_call(const char *text) {
     char call[16], name[16] = "", other[16] = "", fill = 0;
     int length = 0;
     sscanf(text, "%s %s %s %d %c", call, name, other, &length, &fill);
@@ -75,7 +75,7 @@ int main(void) {
     FILE *sequences = fopen("/sequences", "r");
     for (char line[1024]; fgets(line, sizeof line, sequences);) {
         copy_disk(empty, disk), enter(disk), memset(files, -1, sizeof files);
-        for (char *call = strtok(line, ";"); call; call = strtok(0, ";")) play(call);
+        for (char *call = strtok(line, ";"); call; call = strtok(0, ";")) run_call(call);
         copy_disk(disk, copy);
         for (int name = 0; name < 128; name++) close(files[name]);
         leave(), enter(copy);
