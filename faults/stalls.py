@@ -18,6 +18,7 @@ from faults.unpatched import time
 
 T = TypeVar("T")
 
+POLL_S = 0.01
 TICK_S = 0.05
 """The interval between two readings of the clock. This much of each stall still counts towards deadlines."""
 MIN_STALL_S = 1.0
@@ -100,6 +101,14 @@ def wait(event: threading.Event, timeout_s: float) -> bool:
             if event.wait(min(left_s, TICK_S)):
                 return True
         return event.is_set()
+
+
+def poll(condition: Callable[[], T], timeout_s: float, pause_s: float = POLL_S) -> T:
+    """Call `condition` until its result is truthy or `timeout_s` has passed on `awake_s`. Return the last result."""
+    deadline_s = awake_s() + timeout_s
+    while not (result := condition()) and awake_s() < deadline_s:
+        time.sleep(pause_s)
+    return result
 
 
 @contextlib.contextmanager

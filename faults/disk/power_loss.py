@@ -247,9 +247,7 @@ class SyncTracker:
         """Prepare for a power loss: wait up to `CATCH_UP_S` until all synced content is copied, at any CPU cost."""
         with self._lock:
             self._budget_s = math.inf
-        deadline_s = stalls.awake_s() + CATCH_UP_S
-        while not self.catch_up() and stalls.awake_s() < deadline_s:
-            time.sleep(CATCH_UP_POLL_S)
+        stalls.poll(self.catch_up, CATCH_UP_S, CATCH_UP_POLL_S)
 
     def _write_back(self, file: TrackedFile, span: range = WHOLE_FILE, *, is_budgeted: bool = False) -> None:
         """Copy the file's bytes `span` as synced. With `is_budgeted`, postpone a large copy if CPU time is short."""

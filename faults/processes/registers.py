@@ -8,7 +8,6 @@ from typing import NamedTuple
 import psutil
 
 from faults import stalls
-from faults.unpatched import time
 
 STOP_DEADLINE_S = 1.0
 STOP_POLL_S = 0.001
@@ -23,14 +22,9 @@ class Registers(NamedTuple):
 def stopped(process: psutil.Process) -> Iterator[list[Registers]]:
     """Stop the process during the block. Yield each thread's registers, or an empty list if one keeps running."""
     was_paused = process.status() == psutil.STATUS_STOPPED
-    deadline_s = stalls.awake_s() + STOP_DEADLINE_S
     process.suspend()
     try:
-        registers = _registers(process)
-        while not registers and stalls.awake_s() < deadline_s:
-            time.sleep(STOP_POLL_S)
-            registers = _registers(process)
-        yield registers
+        yield stalls.poll(lambda: _registers(process), STOP_DEADLINE_S, STOP_POLL_S)
     finally:
         if not was_paused:
             process.resume()

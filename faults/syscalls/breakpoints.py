@@ -59,12 +59,8 @@ class Breakpoint:
         self._is_decided.wait(GIVE_UP_S)
         with self._lock:
             self._is_decided.set()
-        deadline_s = stalls.awake_s() + STOP_DEADLINE_S
-        state = proc.state(self._thread)
-        while state not in proc.HALTED and stalls.awake_s() < deadline_s:
-            time.sleep(POLL_S)
-            state = proc.state(self._thread)
-        return state not in proc.DEAD
+        stalls.poll(lambda: proc.state(self._thread) in proc.HALTED, STOP_DEADLINE_S, POLL_S)
+        return proc.state(self._thread) not in proc.DEAD
 
 
 class FileWatcher:

@@ -8,14 +8,13 @@ import msgspec
 import psutil
 
 from bench.systems.stacks.threads import TIMEOUT_S, NoStacksError, Thread
-from faults.unpatched import time
+from faults import stalls
 
 HOOKS = Path(__file__).with_name("hooks")
 VARIABLE = "BENCH_STACKS"
 SWITCH = "BENCH_STACK_HOOKS"
 """The variable that requests the hooks. They are off by default, because they change a program's timing."""
 NOTE = f"stack hooks are on, which slows any Node.js node down; {SWITCH}=0 turns them off"
-POLL_S = 0.01
 
 
 def hooks_requested() -> bool:
@@ -48,11 +47,8 @@ def request_dump(pid: int, request: Callable[[Path], None]) -> list[Thread]:
     response.parent.mkdir(exist_ok=True)
     response.unlink(missing_ok=True)
     request(response.parent)
-    deadline_s = time.monotonic() + TIMEOUT_S / 2
-    while not response.exists():
-        if time.monotonic() > deadline_s:
-            raise NoStacksError("the stack hook did not respond: it has failed, or the main thread is in native code")
-        time.sleep(POLL_S)
+    if not stalls.poll(response.exists, TIMEOUT_S / 2):
+        raise NoStacksError("the stack hook did not respond: it has failed, or the main thread is in native code")
     threads = msgspec.json.decode(response.read_bytes(), type=list[Thread])
     response.unlink()
     return threads

@@ -7,14 +7,13 @@ import socket
 from pathlib import Path
 
 from bench.systems.stacks.threads import TIMEOUT_S, Frame, NoStacksError, Thread
+from faults import stalls
 from faults.processes import proc
-from faults.unpatched import time
 
 FOLDER = Path("/tmp")
 """The folder of the JVM's attach socket, regardless of TMPDIR."""
 REQUEST = b"1\0threaddump\0\0\0\0"
 """The protocol's version, the command, and three empty arguments."""
-POLL_S = 0.01
 THREAD = re.compile(r'^"(.*)" #.*\n((?:[ \t]+\S.*\n)*)', re.MULTILINE)
 FRAME = re.compile(r"\tat (\S+?\.)??([^.(]+\.[^.(]+)\((?:[^/)]*/)?([^:)]*):?(\d*)\)")
 """The package, the class with the method, the file and the line."""
@@ -47,11 +46,8 @@ def _request_socket(pid: int, address: Path) -> None:
     trigger.touch()
     try:
         os.kill(pid, signal.SIGQUIT)
-        deadline_s = time.monotonic() + TIMEOUT_S
-        while not address.exists():
-            if time.monotonic() > deadline_s:
-                raise NoStacksError("the JVM refused the request, and may have printed its threads into its log")
-            time.sleep(POLL_S)
+        if not stalls.poll(address.exists, TIMEOUT_S):
+            raise NoStacksError("the JVM refused the request, and may have printed its threads into its log")
     finally:
         trigger.unlink(missing_ok=True)
 

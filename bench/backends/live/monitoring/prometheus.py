@@ -16,7 +16,6 @@ from faults.errors import UserError
 from faults.links import Address
 from faults.network.http_client import HttpClient, HttpResponse
 from faults.processes import managed
-from faults.unpatched import time
 
 BINARY_VARIABLE = "PROMETHEUS"
 INSTALL_HINT = f"install it on PATH (Debian: apt install prometheus), or set {BINARY_VARIABLE} to its path"
@@ -25,7 +24,6 @@ START_DEADLINE_S = 30.0
 RESPONSE_TIMEOUT_S = 10.0
 POLL_TIMEOUT_S = 1.0
 """Short, because the dashboard polls twice a second and can use the previous result."""
-START_POLL_S = 0.02
 TARGET_REFRESH_S = 1.0
 
 GetTargets = Callable[[], Mapping[str, Address]]
@@ -63,15 +61,15 @@ class Prometheus:
         return self.url if self._process.alive else self.describe_exit()
 
     def wait_until_ready(self) -> None:
-        deadline_s = stalls.awake_s() + START_DEADLINE_S
-        while stalls.awake_s() < deadline_s:
-            try:
-                self._get("/-/ready", POLL_TIMEOUT_S)
-                return
-            except UserError:
-                self._require_alive()
-            time.sleep(START_POLL_S)
-        raise UserError(f"Prometheus did not start within {START_DEADLINE_S:g} s; see {self._log}")
+        if not stalls.poll(self._is_ready, START_DEADLINE_S):
+            raise UserError(f"Prometheus did not start within {START_DEADLINE_S:g} s; see {self._log}")
+
+    def _is_ready(self) -> bool:
+        self._require_alive()
+        with contextlib.suppress(UserError):
+            self._get("/-/ready", POLL_TIMEOUT_S)
+            return True
+        return False
 
     def _require_alive(self) -> None:
         if not self._process.alive:
