@@ -13,6 +13,7 @@ import threading
 from collections.abc import Callable, Iterator
 from typing import NamedTuple, TypeVar
 
+from faults.background import background_thread
 from faults.host import host
 from faults.unpatched import time
 
@@ -114,15 +115,8 @@ def poll(condition: Callable[[], T], timeout_s: float, pause_s: float = POLL_S) 
 @contextlib.contextmanager
 def watched() -> Iterator[None]:
     """During the block, detect periods in which this process does not run, so that deadlines can exclude them."""
-    ended = threading.Event()
-    thread = threading.Thread(target=wait, args=(ended, math.inf), name="stalls", daemon=True)
-    with CLOCK.ticking():
-        thread.start()
-        try:
-            yield
-        finally:
-            ended.set()
-            thread.join()
+    with CLOCK.ticking(), background_thread("stalls", lambda ended: wait(ended, math.inf)):
+        yield
 
 
 def retry_after_stall(call: Callable[[], T]) -> T:

@@ -10,6 +10,7 @@ from rich.console import Console
 from rich.text import Text
 
 from bench.report.console import console, print_lines
+from faults.background import background_thread
 from faults.unpatched import time
 
 REDRAW_EVERY_S = 0.5
@@ -62,9 +63,8 @@ def showing(out: Console, done: str, limit_s: float = math.inf) -> Iterator[Prog
     progress = Progress(done, time.monotonic() + limit_s)
     errors = console(stderr=True)
     status = out.status(Text(done))
-    has_ended = threading.Event()
 
-    def repeat() -> None:
+    def repeat(has_ended: threading.Event) -> None:
         with suppress(OSError):  # After SIGHUP there may be no terminal to write to.
             while not has_ended.wait(REDRAW_EVERY_S if out.is_terminal else PIPED_EVERY_S):
                 line = progress.line(time.monotonic())
@@ -74,11 +74,5 @@ def showing(out: Console, done: str, limit_s: float = math.inf) -> Iterator[Prog
                     print_lines(errors, line)
 
     # A thread shows the line, because one step of the work can take minutes.
-    thread = threading.Thread(target=repeat, name="progress", daemon=True)
-    with status if out.is_terminal else nullcontext():
-        thread.start()
-        try:
-            yield progress
-        finally:
-            has_ended.set()
-            thread.join()
+    with status if out.is_terminal else nullcontext(), background_thread("progress", repeat):
+        yield progress

@@ -33,7 +33,7 @@ from bench.backends.live.startup import LiveDeferredStart, await_formed, await_h
 from bench.backends.live.state import LiveState, RunFiles
 from bench.backends.live.statuses import StatusLog
 from bench.backends.live.versions import first_versions
-from bench.backends.live.waiting import background_thread, wait_until
+from bench.backends.live.waiting import wait_until
 from bench.backends.live.watchdog import Watchdog
 from bench.cluster.backend.injector import Injector, OnError
 from bench.cluster.backend.protocol import Backend, ClientGroup, DeadlineClock, Watch
@@ -66,6 +66,7 @@ from bench.core.workload import ClientState, Rate
 from bench.systems import forkserver
 from bench.systems.protocol import Connection, NodePlan
 from faults import stalls
+from faults.background import background_thread
 from faults.host import host
 from faults.kinds.mechanisms import Mechanisms
 from faults.links import Address, Link

@@ -1,8 +1,6 @@
-"""Polling in real time: for a condition, or in a background thread."""
+"""Polling for a condition in real time."""
 
-import contextlib
-import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import TypeVar
 
 from bench.core.errors import WaitTimeoutError
@@ -38,16 +36,3 @@ def wait_until(
         polled_s = stalls.awake_s()
         pause_s = min(2 * pause_s, MAX_PAUSE_S)
     return result
-
-
-@contextlib.contextmanager
-def background_thread(name: str, run: Callable[[threading.Event], None]) -> Iterator[None]:
-    """Call `run(stopping)` in a daemon thread. The end of the block sets `stopping`, and waits for the thread."""
-    stopping = threading.Event()
-    thread = threading.Thread(target=run, args=(stopping,), name=name, daemon=True)
-    thread.start()
-    try:
-        yield
-    finally:
-        stopping.set()
-        thread.join()

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from bench.backends.live.monitoring import files
-from bench.backends.live.waiting import background_thread
 from faults import stalls
+from faults.background import background_thread
 from faults.errors import UserError
 from faults.links import Address
 from faults.network.http_client import HttpClient, HttpResponse
