@@ -7,6 +7,7 @@ connect through the client link at {public}. Scenarios that need something the s
 import contextlib
 import itertools
 import logging
+import os
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property, partial
 from pathlib import Path
@@ -18,15 +19,15 @@ from bench.core.case import UP_DEADLINE_S, Plan
 from bench.core.errors import DidNotStartError, NoDigestError, UnsupportedError
 from bench.core.operations import AdminRequest, Join, Leave, Outcome, Perform, Response, Transfer
 from bench.core.status import DEFAULT_KEY, NodeStatus, members_of
-from bench.systems.config import helpers, probes
+from bench.systems.config import probes
 from bench.systems.config.definition import Definition
 from bench.systems.config.diagnosis import Diagnosis
 from bench.systems.config.functions import CallError, FunctionConnection
 from bench.systems.config.http import ConfiguredConnection, curl_command
 from bench.systems.config.node import ConfiguredNode, PrepareError, node_fields, template_fields, update_config_file
-from bench.systems.config.releases import Release, build_argv
+from bench.systems.config.releases import Release, build_argv, search_path
 from bench.systems.config.status import StatusReader
-from bench.systems.config.templates import Fields, fill, settings_fields
+from bench.systems.config.templates import Fields, fill, fill_command, settings_fields
 from bench.systems.config.tls import Tls
 from bench.systems.protocol import NodeLaunch, NodePlan, System
 from bench.systems.stacks.threads import TIMEOUT_S as STACKS_TIMEOUT_S
@@ -36,13 +37,16 @@ from bench.workloads.custom import OWN
 from bench.workloads.key_value.requests import Get, Put
 from faults import stalls
 from faults.errors import UserError, require_known
+from faults.host import host
 from faults.network.http_client import HttpClient
+from faults.processes.managed import launch_program
 from faults.unpatched import time
 
 ACTION_TIMEOUT_S = 20.0
 """The timeout of the action `stop`, before it is multiplied by the timeout scale."""
 PROBE_TIMEOUT_S = 5.0
 """The timeout of one attempt of `started`, `ready` or a first request, before it is multiplied by the timeout scale."""
+HELPER_DEADLINE_S = 20.0
 POLL_S = 0.02
 
 Stage = Literal["actions", "service", "leader", "members"]
@@ -139,8 +143,39 @@ class ConfiguredSystem(System):
         starting = [node for node in running if not node.is_ready()]
         return starting if needs_all or starting == running else []
 
-    def running_helpers(self, node: NodePlan) -> contextlib.AbstractContextManager[Callable[[], Iterable[str]]]:
-        return helpers.running(self.definition, node)
+    @contextlib.contextmanager
+    def running_helpers(self, node: NodePlan) -> Iterator[Callable[[], Iterable[str]]]:
+        """Begin the block once `node.helper_ports` all listen. Raises UserError if a helper does not start in time."""
+        definition = self.definition
+        fields = definition.release.fields | node_fields(node, {node.name: node})
+        where = definition.at("helpers", "a helper")
+        node.shared.mkdir(parents=True, exist_ok=True)
+        env = {**os.environ, "PATH": search_path(fields)}
+        log = node.shared / "helpers.log"
+        with contextlib.ExitStack() as stops:
+            helpers = []
+            for command in definition.config.helpers:
+                program, *_ = fill_command(command, fields)
+                argv = build_argv(command, definition.folder, fields)
+                process = launch_program(argv, env=env, output=log, name="helper", folder=definition.folder)
+                stops.callback(process.kill)
+                helpers.append((program, process))
+
+            def exits() -> list[str]:
+                return [
+                    f"{where}: {name} exited with status {helper.exit_code}; keep it in the foreground, and see {log}"
+                    for name, helper in helpers
+                    if not helper.alive
+                ]
+
+            deadline_s = stalls.awake_s() + HELPER_DEADLINE_S
+            while closed := [name for name, address in node.helper_ports.items() if not host.is_listening(address)]:
+                if exited := exits():
+                    raise UserError(exited[0])
+                if stalls.awake_s() > deadline_s:
+                    raise UserError(f"{where}: nothing listens at {{{closed[0]}}}; see {log}")
+                time.sleep(POLL_S)
+            yield exits
 
     def launch_settings(self, node: NodePlan) -> NodeLaunch:
         version = self._version_of(node)
