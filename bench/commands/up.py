@@ -21,7 +21,7 @@ from rich.live import Live
 from bench import PROGRAM
 from bench.backends.live.backend import LiveCluster
 from bench.backends.live.capabilities import why_no_prometheus
-from bench.backends.live.monitoring.files import MAX_SPEEDUP
+from bench.backends.live.monitoring.prometheus import MAX_SPEEDUP
 from bench.commands.common.options import (
     cluster_command,
     disk_option,

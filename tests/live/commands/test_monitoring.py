@@ -18,8 +18,15 @@ import pytest
 import requests
 
 from bench.backends.live.backend import LiveCluster
-from bench.backends.live.monitoring.files import CONFIGURATION, FILES, divide_durations, write_configuration
-from bench.backends.live.monitoring.prometheus import Prometheus, find_prometheus, running_prometheus
+from bench.backends.live.monitoring.prometheus import (
+    CONFIGURATION,
+    FILES,
+    Prometheus,
+    divide_durations,
+    find_prometheus,
+    running_prometheus,
+    write_configuration,
+)
 from bench.backends.live.ports import Ports
 from bench.backends.live.waiting import wait_until
 from faults.errors import UserError

@@ -1,6 +1,7 @@
-"""A Prometheus server that the bench starts and queries."""
+"""A Prometheus server that the bench configures, starts and queries."""
 
 import contextlib
+import json
 import os
 import re
 import shutil
@@ -9,7 +10,6 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-from bench.backends.live.monitoring import files
 from faults import stalls
 from faults.background import background_thread
 from faults.errors import UserError
@@ -25,6 +25,15 @@ RESPONSE_TIMEOUT_S = 10.0
 POLL_TIMEOUT_S = 1.0
 """Short, because the dashboard polls twice a second and can use the previous result."""
 TARGET_REFRESH_S = 1.0
+
+FILES = Path(__file__).parent / "konsul"
+CONFIGURATION = "prometheus.yml"
+TARGETS = "targets.json"
+
+DURATION = re.compile(r"\b(\d+)(ms|s|m|h)\b")
+UNITS_MS = {"h": 3_600_000, "m": 60_000, "s": 1_000, "ms": 1}
+MAX_SPEEDUP = 60
+"""At this speed-up, Prometheus scrapes four times per second."""
 
 GetTargets = Callable[[], Mapping[str, Address]]
 
@@ -45,6 +54,33 @@ def find_prometheus() -> Path:
         )
         raise UserError(f"{missing}; {INSTALL_HINT}")
     return Path(binary).absolute()
+
+
+def divide_durations(text: str, times: int) -> str:
+    """Divide every duration in `text`, such as 30s or 5m, by `times`."""
+
+    def divide(match: re.Match[str]) -> str:
+        milliseconds = round(int(match[1]) * UNITS_MS[match[2]] / times)
+        unit = next(unit for unit, size in UNITS_MS.items() if milliseconds % size == 0)
+        return f"{milliseconds // UNITS_MS[unit]}{unit}"
+
+    return text if times == 1 else DURATION.sub(divide, text)
+
+
+def write_configuration(folder: Path, speedup: int) -> None:
+    """Copy Prometheus's configuration and alert rules to `folder`, with all durations divided by `speedup`."""
+    folder.mkdir(parents=True, exist_ok=True)
+    for file in filter(Path.is_file, FILES.iterdir()):
+        (folder / file.name).write_text(divide_durations(file.read_text(), speedup))
+
+
+def write_targets(folder: Path, targets: Mapping[str, Address]) -> None:
+    """Write the nodes' addresses for `file_sd_configs`: atomically, because Prometheus reloads them on every change."""
+    text = json.dumps([{"targets": [str(address)], "labels": {"instance": node}} for node, address in targets.items()])
+    if text != (folder / TARGETS).read_text():
+        draft = folder / f".{TARGETS}.new"
+        draft.write_text(text)
+        draft.replace(folder / TARGETS)
 
 
 class Prometheus:
@@ -124,12 +160,12 @@ def running_prometheus(
             if not process.alive:
                 warn(f"monitoring stopped: Prometheus {server.describe_exit()}")
                 return
-            files.write_targets(folder, get_targets())
+            write_targets(folder, get_targets())
 
     url = f"http://{address}"
     argv = [
         str(find_prometheus()),
-        f"--config.file={folder / files.CONFIGURATION}",
+        f"--config.file={folder / CONFIGURATION}",
         f"--storage.tsdb.path={folder / 'data'}",
         f"--web.listen-address={address}",
         # By default, any website could read its API.
@@ -138,8 +174,8 @@ def running_prometheus(
     ]
     with contextlib.ExitStack() as exits:
         exits.callback(managed.wipe, folder, folder.parent)
-        files.write_configuration(folder, speedup)
-        files.write_targets(folder, get_targets())
+        write_configuration(folder, speedup)
+        write_targets(folder, get_targets())
         log.touch()
         process = managed.launch_program(argv, env={}, output=log, name="prometheus")
         exits.callback(process.kill)

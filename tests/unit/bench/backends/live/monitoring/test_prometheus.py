@@ -8,7 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from bench.backends.live.monitoring.files import FILES, TARGETS, divide_durations, write_configuration, write_targets
+from bench.backends.live.monitoring.prometheus import (
+    FILES,
+    TARGETS,
+    divide_durations,
+    write_configuration,
+    write_targets,
+)
 from faults.links import Address
 
 METRICS = ("state", "is_leader", "leader_changes_total", "peers_total", "last_index", "commit_index", "applied_index")
