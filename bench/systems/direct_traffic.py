@@ -11,11 +11,12 @@ those to an audit hook.
 import contextlib
 import os
 import re
+import socket
 import sys
 import threading
 import traceback
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import cache
 from typing import Any, NamedTuple
 from weakref import WeakSet
@@ -24,7 +25,7 @@ import psutil
 
 from faults.host import host
 from faults.links import LOCALHOST, Address
-from faults.network.sockets import socket_owners
+from faults.network.sockets import TCPI_BYTES_SENT, socket_owners
 from faults.processes.managed import was_launched
 
 THIS_PROCESS = "the test's own process"
@@ -75,8 +76,7 @@ class DirectTraffic:
             used = {connection: self._clients[connection] for connection in bypasses}
             self._nodes = nodes
             self._is_relay = is_relay
-            connections = host.connections(nodes) if nodes else ()
-            self._total_bytes = {TcpConnection(*ends): count for ends, count in connections}
+            self._total_bytes = dict(_connections(nodes)) if nodes else {}
             self._client_bytes.clear()
             dialled, self._dialled = self._dialled, set()
         if nodes and self._marks_actions:
@@ -120,8 +120,7 @@ class DirectTraffic:
         if not self._nodes:
             return
         unidentified = []
-        for ends, carried in host.connections(self._nodes):
-            connection = TcpConnection(*ends)
+        for connection, carried in _connections(self._nodes):
             new_bytes = carried - self._total_bytes.get(connection, 0)
             if not self._actions[self._nodes[connection.address]]:
                 self._client_bytes[connection] += new_bytes
@@ -143,6 +142,16 @@ class DirectTraffic:
             self._clients[connection] = client
             if client != THIS_PROCESS:  # Another process's traffic is never part of an action.
                 self._client_bytes[connection] = max(self._client_bytes[connection], 1)
+
+
+def _connections(to: Collection[Address]) -> Iterator[tuple[TcpConnection, int]]:
+    """Yield each open connection to one of the addresses, with the bytes that it has carried in both directions."""
+    ports = {address.port for address in to}
+    for entry in host.open_connections((socket.AF_INET, socket.AF_INET6)):
+        if entry.remote_port in ports:
+            _, remote = entry.ends()
+            for address in filter(remote.reaches, to):
+                yield TcpConnection(address, entry.inode), entry.counter(TCPI_BYTES_SENT) + entry.bytes_received()
 
 
 @cache

@@ -33,7 +33,6 @@ is_exiting = proc.is_exiting
 open_sockets = sockets.open_sockets
 listeners = sockets.listeners
 open_connections = sockets.open_connections
-connections = sockets.connections
 
 
 def cores() -> float:

@@ -119,11 +119,6 @@ def open_connections(_families: Iterable[int] = (), *, local_ports: Collection[i
     return iter(())
 
 
-def connections(_to: Collection[Address]) -> Iterator[tuple[tuple[Address, int], int]]:
-    """Yield nothing, because only Linux reports byte counters for connections."""
-    return iter(())
-
-
 @contextlib.contextmanager
 def reserve(address: Address) -> Iterator[None]:
     """Lock the port during the block, or raise OSError if it is taken. On BSD, a bound socket would block the node."""

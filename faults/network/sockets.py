@@ -282,16 +282,6 @@ def _table_lines(protocol: str) -> Iterator[str]:
             yield from os.fsdecode(table.read_bytes()).split("\n")
 
 
-def connections(to: Collection[Address]) -> Iterator[tuple[tuple[Address, int], int]]:
-    """Yield ((address, inode), bytes in both directions) for each open connection to one of the addresses."""
-    ports = {address.port for address in to}
-    for entry in _tcp_sockets(OPEN_STATES, WITH_TCP_INFO):
-        if entry.remote_port in ports:
-            _, remote = entry.ends()
-            for address in filter(remote.reaches, to):
-                yield (address, entry.inode), entry.counter(TCPI_BYTES_SENT) + entry.bytes_received()
-
-
 def socket_owners(inodes: Collection[int]) -> dict[int, list[int]]:
     """Map each socket inode to the pids that have it open, as far as this user can see them."""
     owners: dict[int, list[int]] = {inode: [] for inode in inodes}
