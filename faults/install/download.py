@@ -100,14 +100,15 @@ def _verify(path: Path) -> Path:
         output = str(error)
     # A build by `go install` has the version "git".
     version = re.match(rf"{NAME} version v?([\d.]*)", output)
-    if version is None or _numbers(version[1] or MIN_VERSION) < _numbers(MIN_VERSION):
+    if version is None or version_numbers(version[1] or MIN_VERSION) < version_numbers(MIN_VERSION):
         reason = output.partition("\n")[0] or "it prints nothing"
         raise UnavailableError(f"{path} is not {NAME} {MIN_VERSION} or later ({reason})")
     return path
 
 
-def _numbers(version: str) -> list[int]:
-    return [int(part) for part in version.split(".") if part]
+def version_numbers(version: str) -> tuple[int, ...]:
+    """Return a version as integers, without its suffix: (3, 5, 0) for "3.5.0-rc1"."""
+    return tuple(map(int, re.findall(r"\d+", re.split("[a-zA-Z-]", version)[0])))
 
 
 def _download(target: Path, report: ReportProgress) -> None:

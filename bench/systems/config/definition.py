@@ -32,6 +32,7 @@ from bench.systems.spec import COMMAND, NAMES, NODE_ARGUMENTS, NODE_CONFIG, SHIP
 from bench.systems.wire.http_api import HttpApi, HttpTemplate
 from bench.workloads import FUNCTIONS, VARIANTS, WORKLOADS, default_workload, served_workloads, supported_workloads
 from faults.errors import UserError
+from faults.install.download import version_numbers
 from faults.install.go_build import ReportStep, UnavailableError
 from faults.processes.syscall_probe import why_unavailable
 
@@ -253,9 +254,9 @@ class Definition(SystemDefinition):
         if not oldest:
             return found
         version = self.find_version()
-        if not _version_numbers(version):
+        if not version_numbers(version):
             return f"not checked: its version is unknown, and must be {oldest} or newer; {found}"
-        if (*_version_numbers(version), 0, 0) < _version_numbers(oldest):
+        if (*version_numbers(version), 0, 0) < version_numbers(oldest):
             problem = f"version {version} is too old for this system config; install {oldest} or newer"
             raise self.error_at("oldest_version", problem)
         return f"{found}, version {version}"
@@ -328,11 +329,6 @@ def load(version: SystemSpec) -> Definition:
 
 def _option_values(variants: Sequence[str], prefix: str) -> list[str]:
     return [unquote(variant.removeprefix(prefix)) for variant in variants if variant.startswith(prefix)]
-
-
-def _version_numbers(version: str) -> tuple[int, ...]:
-    """Return a version as integers, without its suffix: (3, 5, 0) for "3.5.0-rc1"."""
-    return tuple(map(int, re.findall(r"\d+", re.split("[a-zA-Z-]", version)[0])))
 
 
 def _content(file: Path) -> bytes | None:
