@@ -18,14 +18,13 @@ from bench.cluster.process import describe_output
 from bench.core.errors import NodeCrashedError
 from bench.core.timeline import ApplicationStarted, ApplicationStopped
 from bench.systems.program import ProgramProcess
-from bench.systems.protocol import NodePlan
+from bench.systems.protocol import NodePlan, RunningNode
 from faults.active import ActiveFaults
 from faults.errors import UserError
 from faults.kinds.mechanisms import Launch
 from faults.links import Address
 from faults.nodes import NodeState
 from faults.processes import proc, supervisor
-from faults.processes.managed import STOP_DEADLINE_S
 from faults.syscalls import seccomp
 from faults.syscalls.interceptor import SyscallInterceptor
 
@@ -138,17 +137,15 @@ class LiveApplication(LiveProgram):
         if incarnation := self.incarnation:
             has_exited = self.has_exited
             incarnation.process.kill()
-            self._record_stop(by_itself=has_exited or incarnation.process.exit_code != -signal.SIGKILL)
+            self._record_stop(incarnation, by_itself=has_exited or incarnation.process.exit_code != -signal.SIGKILL)
 
     def stop_gracefully(self) -> None:
         """Shut down the application and record the stop. Some thread must hold `faults.lock` meanwhile."""
         if incarnation := self.incarnation:
-            incarnation.process.stop(STOP_DEADLINE_S, lambda: False)
-            self._record_stop(by_itself=False)
+            incarnation.process.stop()
+            self._record_stop(incarnation, by_itself=False)
 
-    def _record_stop(self, *, by_itself: bool) -> None:
-        incarnation = self.incarnation
-        assert incarnation is not None
+    def _record_stop(self, incarnation: RunningNode, *, by_itself: bool) -> None:
         incarnation.drain_log()
         code = incarnation.process.exit_code
         assert code is not None

@@ -33,7 +33,7 @@ from faults.nodes import HEALTHY, NodeState
 from faults.processes.managed import STOP_DEADLINE_S
 from faults.syscalls.breakpoints import FileWatcher
 
-DAEMON_HINT = ": it exited with status 0, as a daemon does; run it in the foreground"
+DAEMON_HINT = "it exited with status 0, as a daemon does; run it in the foreground"
 
 
 class LiveNode(LiveProgram):
@@ -114,13 +114,10 @@ class LiveNode(LiveProgram):
         if incarnation and not incarnation.process.alive:
             if incarnation.process.exit_code != 0 and not self._is_port_taken:
                 self._check_ports()  # A node can take seconds to listen, and another program may have been faster.
-            why = DAEMON_HINT if incarnation.process.exit_code == 0 else ""
-            if (
-                not why
-                and not self._cluster.lifecycle.has_been_ready
-                and (hint := self._system.why_exited_early(self.plan))
-            ):
-                why = f": {hint}"
+            hint = DAEMON_HINT if incarnation.process.exit_code == 0 else ""
+            if not hint and not self._cluster.lifecycle.has_been_ready:
+                hint = self._system.why_exited_early(self.plan)
+            why = f": {hint}" if hint else ""
             raise DidNotStartError(f"{self.name} did not start{why}; last output: {last_lines(incarnation.printed())}")
         is_ready = self.state == "running" and self._system.is_ready(self.plan)
         if is_ready and self._old_footprint:
@@ -137,9 +134,8 @@ class LiveNode(LiveProgram):
             new.observe(self.pids())
             if old:
                 self._old_footprint = None
-                self._timeline.record(
-                    VersionRan(self._timeline.clock(), self.name, new.version, new.changes_since(old))
-                )
+                ran = VersionRan(self._timeline.clock(), self.name, new.version, new.changes_since(old))
+                self._timeline.record(ran)
 
     def describe_unresponsive(self) -> str:
         """Describe a node that does not respond, for a timeout message."""
