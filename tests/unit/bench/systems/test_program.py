@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.systems.log_files import LogFiles
+from bench.systems.program import LogFiles
 
 
 @pytest.fixture
