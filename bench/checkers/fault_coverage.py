@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 from bench.checkers.availability import write_gaps
 from bench.checkers.majorities import majorities
-from bench.core.analysis.periods import Period, fault_periods
+from bench.core.analysis.periods import Period, fault_periods, periods_of
 from bench.core.coverage import Coverage, RoundResult, unmet_preconditions
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome
@@ -245,15 +245,11 @@ def bypass_reason(evidence: Evidence) -> str | None:
     One bypass puts all link faults in doubt, because any information could have travelled that way.
     """
     bypasses = list(evidence.records(Bypassed))
-    faulty = {period.target for period in _link_periods(evidence, LinkFault)}
+    faulty = {period.target for period in periods_of(evidence, LinkFault)}
     if not bypasses or not faulty:
         return None
     bypass = next((record for record in bypasses if record.link in faulty), bypasses[0])
     return f"traffic got past the link faults: {bypass.link} was bypassed through {bypass.detail}"
-
-
-def _link_periods(evidence: Evidence, kind: type[LinkFault]) -> list[Period]:
-    return [period for period in fault_periods(evidence.timeline) if isinstance(period.fault, kind)]
 
 
 def _hits(evidence: Evidence) -> Iterator[tuple[FaultBegan | FaultArmed, Hits]]:
@@ -328,7 +324,7 @@ def duplicated_writes(evidence: Evidence) -> Callable[[Operation], bool]:
 
     The duplicate of a rejected write may be accepted, and a write without a sequence number may be applied twice.
     """
-    spans = {(period.since_s, period.until_s) for period in _link_periods(evidence, MessageFaults)}
+    spans = {(period.since_s, period.until_s) for period in periods_of(evidence, MessageFaults)}
 
     def may_take_effect(write: Operation) -> bool:
         was_rejected = write.outcome is Outcome.FAILED and not write.is_final

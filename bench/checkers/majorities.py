@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from bench.core.analysis.backoff import backoff_periods
 from bench.core.analysis.membership import Membership
-from bench.core.analysis.periods import DECIMALS, Period, after_awake, disturbances, fault_periods
+from bench.core.analysis.periods import DECIMALS, Period, after_awake, disturbances, fault_periods, periods_of
 from bench.core.evidence import Evidence
 from bench.core.timeline import Exited, FileDamaged, Ready, ShutDown, Started, Status
 from faults.kinds import Delay, FailedFsync, FullDisk, Move, SlowDisk, Target, Toxic
@@ -197,17 +197,10 @@ def _exits(evidence: Evidence) -> Iterator[Period]:
         alive_s = [record.at_s for record in signs_of_life if record.node == exited.node]
         alive_s += [record["at_s"] for record in evidence.traces.get(exited.node, ())]
         alive_s += [op.invoked_s for op in evidence.history if op.ok and op.node == exited.node]
-        alive_s += _disk_hits_s(exited.node, evidence)
+        disk_faults = periods_of(evidence, FailedFsync, FullDisk, node=exited.node)  # They hit only a live process.
+        alive_s += [period.since_s for period in disk_faults if not period.has_missed]
         alive_s += [0.0, exited.at_s - DYING_S * evidence.settings.wait_factor]
         yield Period(max(at_s for at_s in alive_s if at_s <= exited.at_s), exited.at_s, exited.node)
-
-
-def _disk_hits_s(node: str, evidence: Evidence) -> Iterator[float]:
-    """Yield the start time of each full disk or failed fsync that hit the node, which proves it was alive then."""
-    for period in fault_periods(evidence.timeline):
-        has_hit = period.hits is None or period.hits.amount
-        if period.target == node and isinstance(period.fault, FailedFsync | FullDisk) and has_hit:
-            yield period.since_s
 
 
 class _ClusterState:

@@ -15,6 +15,7 @@ from bench.core.analysis.periods import (
     fault_periods,
     last_correct_s,
     likely_round,
+    periods_of,
     with_permanent_strands,
 )
 from bench.core.evidence import Evidence
@@ -216,13 +217,8 @@ def causes_since_s(result: CheckResult, evidence: Evidence) -> float:
     if result.operations:
         return since_s
     # A node may fail on its damaged files only once the next round has begun.
-    stops = [
-        period
-        for period in fault_periods(evidence.timeline)
-        if isinstance(period.fault, Stop)
-        and period.target in result.nodes
-        and recent_since_s <= period.until_s <= shown_s
-    ]
+    own_stops = (period for period in periods_of(evidence, Stop) if period.target in result.nodes)
+    stops = [period for period in own_stops if recent_since_s <= period.until_s <= shown_s]
     return min(since_s, stops[-1].since_s) if stops else since_s
 
 
@@ -283,8 +279,8 @@ def _earlier_fault_notes(result: CheckResult, evidence: Evidence, at_s: float) -
         ended = [line for line in active_faults(evidence, sent_s) if line not in still_active]
         for line in ended[:MAX_NOTES_OF_A_KIND]:
             yield f"when the request was sent at {sent_s:.4f}: {line}"
-    for period in fault_periods(evidence.timeline):
-        if isinstance(period.fault, DiskLoss | DamagedFile) and period.since_s <= at_s:
+    for period in periods_of(evidence, DiskLoss, DamagedFile):
+        if period.since_s <= at_s:
             yield f"at {period.since_s:.4f} {period.target} was {period.state}; Raft assumes that synced data survives"
 
 
@@ -299,8 +295,7 @@ def _disk_notes(result: CheckResult, evidence: Evidence, since_s: float, at_s: f
     for loss in [loss for loss in losses if loss.loss.torn][-MAX_NOTES_OF_A_KIND:]:
         yield f"in the power loss at {loss.at_s:.4f} {loss.node} {loss.phrase}"
     for node in result.nodes if result.anomaly in LOSSES else ():
-        periods = (period for period in fault_periods(evidence.timeline) if period.target == node)
-        earlier = [period for period in periods if isinstance(period.fault, DISK_FAULTS) and period.until_s < since_s]
+        earlier = [period for period in periods_of(evidence, *DISK_FAULTS, node=node) if period.until_s < since_s]
         if earlier:
             faults = (f"{period.state} at {period.since_s:.1f}" for period in earlier)
             yield f"earlier, {node} was {', '.join(faults)}"

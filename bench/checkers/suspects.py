@@ -16,6 +16,7 @@ from bench.core.analysis.periods import (
     cluster_fault_periods,
     fault_periods,
     likely_round,
+    periods_of,
     with_permanent_strands,
 )
 from bench.core.evidence import Evidence
@@ -107,9 +108,7 @@ def _recoveries_around(op: Operation, evidence: Evidence) -> list[tuple[float, s
     """Return (time, phrase) for each restart or resume of the operation's node, just before or during the operation."""
     starts = [start for start in evidence.records(Started) if start.node == op.node]
     recoveries = [(start.at_s, "restarted") for start in starts[1:]]
-    for period in fault_periods(evidence.timeline):
-        if isinstance(period.fault, Pause) and period.target == op.node:
-            recoveries.append((period.until_s, "resumed from a pause"))
+    recoveries += [(pause.until_s, "resumed from a pause") for pause in periods_of(evidence, Pause, node=op.node)]
     return [(at_s, phrase) for at_s, phrase in recoveries if op.invoked_s - RECENT_S <= at_s <= op.completed_s]
 
 

@@ -13,7 +13,7 @@ from bench.checkers.logs import BUG_LINES, FAILED_ASSERTION, IO_ERROR, PROGRAMMI
 from bench.checkers.notes import has_expected_log_line, recent_faults, recent_window_s
 from bench.core.analysis.membership import Membership
 from bench.core.analysis.other_clients import stop_requests, unrecorded_writes
-from bench.core.analysis.periods import Period, fault_periods, process_start_s
+from bench.core.analysis.periods import Period, periods_of, process_start_s
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
 from bench.core.timeline import (
@@ -30,7 +30,7 @@ from bench.core.timeline import (
 )
 from bench.core.verdict import CheckResult
 from bench.core.workload import KeyState
-from faults.kinds import ClockDrift, ClockJump, DamagedFile, DiskLoss, FailedFsync, FullDisk
+from faults.kinds import ClockDrift, ClockJump, DamagedFile, DiskLoss, FailedFsync, Fault, FullDisk
 
 LATE_LINES_S = 1.0
 """The last lines of a process may reach the bench this long after its exit."""
@@ -178,9 +178,8 @@ def _damaged_node(outage: Outage, evidence: Evidence) -> str:
 
 def _faults_that_hit(crash: CrashEvent, evidence: Evidence) -> list[Period]:
     """Return the periods of the node's faults that began before the crash, except those known to have had no effect."""
-    own = [period for period in fault_periods(evidence.timeline) if period.target == crash.node]
-    begun = [period for period in own if period.since_s <= crash.record.at_s]
-    return [period for period in begun if period.hits is None or period.hits.amount]
+    own = periods_of(evidence, Fault, node=crash.node)
+    return [period for period in own if period.since_s <= crash.record.at_s and not period.has_missed]
 
 
 def _is_deliberate_exit(crash: CrashEvent) -> bool:
@@ -244,7 +243,7 @@ def _can_cause(request: UnrecordedRequest, state: KeyState, evidence: Evidence) 
 
 
 def _has_wrong_clock(evidence: Evidence) -> bool:
-    return any(isinstance(period.fault, ClockDrift | ClockJump) for period in fault_periods(evidence.timeline))
+    return any(periods_of(evidence, ClockDrift, ClockJump))
 
 
 # Failures that the run reports as ERROR

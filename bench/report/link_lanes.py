@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from bench.core.analysis.periods import disturbances, fault_periods
+from bench.core.analysis.periods import disturbances, periods_of
 from bench.core.evidence import Evidence
 from bench.core.timeline import LinksUsed
 from bench.core.verdict import CheckResult, Verdict
@@ -109,8 +109,7 @@ def _silences(evidence: Evidence, since_s: float, at_s: float) -> Iterator[str]:
 
 def _dead_connections(evidence: Evidence, at_s: float) -> Iterator[str]:
     """Describe the connections still open at `at_s` from before their target's power loss, which closes none."""
-    losses = (period for period in fault_periods(evidence.timeline) if isinstance(period.fault, PowerLoss))
-    lost_s = {period.target: period.since_s for period in losses if period.until_s < at_s}
+    lost_s = {period.target: period.since_s for period in periods_of(evidence, PowerLoss) if period.until_s < at_s}
     for link, uses in _uses(evidence, 0.0, at_s).items():
         if link.target in lost_s:
             opened = sum(use.activity.opened for use in uses if use.until_s <= lost_s[link.target])

@@ -64,6 +64,11 @@ class Period(NamedTuple):
         """The latency that the fault adds to a message or an fsync."""
         return self.fault.delay_s if self.fault else 0.0
 
+    @property
+    def has_missed(self) -> bool:
+        """Whether the fault is known to have had no effect."""
+        return self.hits is not None and not self.hits.amount
+
     def overlaps(self, since_s: float, until_s: float) -> bool:
         return self.since_s <= until_s and since_s < self.until_s
 
@@ -81,6 +86,12 @@ def fault_periods(timeline: Iterable[Record]) -> list[Period]:
                 if key in periods:
                     periods[key] = periods[key]._replace(until_s=record.at_s, hits=record.hits)
     return list(periods.values())
+
+
+def periods_of(evidence: Evidence, *kinds: type[Fault], node: str | None = None) -> list[Period]:
+    """Return the periods of the faults of these classes. With `node`, only those on that node, not on its links."""
+    periods = fault_periods(evidence.timeline)
+    return [period for period in periods if isinstance(period.fault, kinds) and node in (None, period.target)]
 
 
 def cluster_fault_periods(evidence: Evidence) -> list[Period]:

@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from bench.core.analysis.periods import fault_periods
+from bench.core.analysis.periods import periods_of
 from bench.core.evidence import Evidence
 from bench.core.operations import Leave
 from bench.core.timeline import Record, Started, View, ViewsPolled, select
@@ -93,7 +93,7 @@ def have_ignored_partition(evidence: Evidence) -> bool:
     if not lists or len(lists) > len(dict(lists)):
         return False
     nodes = {start.node for start in evidence.records(Started)}
-    cuts = [period for period in fault_periods(evidence.timeline) if isinstance(period.fault, Cut)]
+    cuts = periods_of(evidence, Cut)
     for since_s in {cut.since_s for cut in cuts}:
         lasting = (cut for cut in cuts if cut.since_s <= since_s and since_s + LONG_PARTITION_S <= cut.until_s)
         if _is_partition({frozenset(cut.nodes) for cut in lasting}, nodes):
