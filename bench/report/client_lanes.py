@@ -77,10 +77,8 @@ class ClientLanes:
         return Span(op.invoked_s, min(op.completed_s, self._to_s), _style(op), text)
 
     def _aggregate(self, operations: Sequence[Operation]) -> Span:
-        outcomes = Counter(phrases.outcome(op.response) for op in operations)
-        summary = ", ".join(f"{count} {outcome}" for outcome, count in outcomes.most_common())
         until_s = min(max(op.completed_s for op in operations), self._to_s)
-        text = f"{counted(len(operations), 'operation')}: {summary}"
+        text = f"{counted(len(operations), 'operation')}: {phrases.outcome_counts(operations)}"
         style, _ = Counter(_style(op) for op in operations).most_common(1)[0]
         return Span(operations[0].invoked_s, until_s, f"{style} many", text)
 

@@ -14,7 +14,7 @@ from bench.core.steps import Administer, Inject, Restart, Send, Spawn, Step, Ste
 from bench.core.timeline import UnrecordedRequest, UserCommand
 from bench.core.verdict import CheckResult, Verdict, first_violation
 from bench.core.violation import StoredViolation
-from bench.report.terminal import relative_path
+from bench.report.terminal import relative_path, system_of
 from bench.runs import case_file, checking, interactive, store
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.reproduction import stored_violation
@@ -27,6 +27,7 @@ from bench.workloads.key_value.linearizability import linearizable
 from faults.errors import UserError
 from faults.phrases import counted
 
+BUNDLED = "the bundled node"
 CHECKED = "When the test ends, the cluster is healed and its whole history is checked."
 INCOMPLETE = "Another client, such as curl, also sent requests. Those that the bench did not record are missing here."
 MAY_FAIL = (
@@ -108,7 +109,7 @@ def as_test(run: StoredRun, file: Path | None = None) -> GeneratedTest:
         stored = stored_violation(violation, coverage_of(run.evidence()))
         return _test_of_finding(case.with_violation(stored), stored, manifest)
     case = interactive.case_of(run)
-    about = [f"Recorded interactively on {_system(manifest)}, on {manifest.began:%Y-%m-%d}."]
+    about = [f"Recorded interactively on {system_of(manifest) or BUNDLED}, on {manifest.began:%Y-%m-%d}."]
     if violation:
         about.append(f"That run's result was {violation.verdict}: {violation.reason}.")
     assert isinstance(case.body, Steps)
@@ -135,7 +136,9 @@ def _lacks_requests(evidence: Evidence) -> bool:
 def _test_of_finding(case: Case, violation: StoredViolation, manifest: Manifest) -> GeneratedTest:
     body = case.body
     attempts = violation.attempts_needed or (RARE_ATTEMPTS if violation.attempts else UNMEASURED_ATTEMPTS)
-    found = f"On {manifest.began:%Y-%m-%d}, {_system(manifest)} was {violation.verdict}: {violation.reason}."
+    found = (
+        f"On {manifest.began:%Y-%m-%d}, {system_of(manifest) or BUNDLED} was {violation.verdict}: {violation.reason}."
+    )
     rate = f"The test makes {attempts} attempts."
     if violation.attempts:
         failed = f"{violation.reproduced} of {violation.attempts} attempts failed"
@@ -162,10 +165,6 @@ def _test_of_finding(case: Case, violation: StoredViolation, manifest: Manifest)
     marker["workload"] = None if case.workload == OWN else case.workload
     about = [found, RUNS_ROUNDS, *executed, rate, *warnings]
     return GeneratedTest(write_test(statements, name=name, about=about, marker=marker, fixture="run_rounds"), warnings)
-
-
-def _system(manifest: Manifest) -> str:
-    return manifest.system_title if manifest.system.is_third_party else "the bundled node"
 
 
 def _statements(body: Steps, manifest: Manifest) -> list[str]:

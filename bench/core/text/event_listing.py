@@ -94,7 +94,6 @@ def _request(operation: Operation) -> Event:
 
 
 def _summarize(operations: Sequence[Operation]) -> Event:
-    outcomes = Counter(phrases.outcome(operation.response) for operation in operations)
-    counts = ", ".join(f"{count} {outcome}" for outcome, count in outcomes.most_common())
+    counts = phrases.outcome_counts(operations)
     summary = f"sent {len(operations)} requests until {operations[-1].invoked_s:.4f}: {counts}"
     return Event(operations[0].invoked_s, ("clients",), summary)

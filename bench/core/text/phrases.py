@@ -2,7 +2,7 @@
 
 import math
 import re
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
@@ -43,6 +43,12 @@ def outcome(response: Response, *, with_result: bool = False) -> str:
     if response.modify_index is not None:
         parts.append(f"at index {response.modify_index}")
     return ", ".join(parts)
+
+
+def outcome_counts(operations: Sequence[Operation]) -> str:
+    """Return a phrase such as "7 ok, 2 failed (no leader)", the most common outcome first."""
+    counts = Counter(outcome(op.response) for op in operations)
+    return ", ".join(f"{count} {text}" for text, count in counts.most_common())
 
 
 def _result_text(result: object) -> str:
