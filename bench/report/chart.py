@@ -46,7 +46,7 @@ def chart_of(
 ) -> Chart:
     """Build the chart for the evidence since `from_s`.
 
-    `final_burst_s` is the period that led to the first violation.
+    `final_burst_s` is the period that led to the first violation. The chart zooms to it if no operation is cited.
     `now_s` is the current time of a run in progress, and None for a finished run.
     """
     violations = distinct_violations(results)
@@ -69,18 +69,18 @@ def chart_of(
     lanes += log_lanes(log, [*members, *evidence.applications], to_s)
     lanes.sort(key=lambda lane: list(Group).index(lane.group))
     cited_s = [op.invoked_s for op, _ in clients.cited]
-    omissions = list(_omissions(len(clients.background), len(sent)))
-    if sent:
-        omissions.append("the only known messages are the votes that elected a leader")
+    window = None
+    if pins:
+        window = (min(*cited_s, pins[0].at_s), pins[0].at_s) if cited_s else final_burst_s
     return Chart(
         from_s=from_s,
         to_s=to_s,
-        violation_window=_violation_window(pins, cited_s, final_burst_s, from_s, to_s),
+        violation_window=_with_margin(window, from_s, to_s) if window else None,
         idle=tuple(_idle_periods(evidence, lanes, pins, to_s)) if now_s is None else (),
         lanes=tuple(_since(lane, from_s) for lane in lanes),
         messages=tuple(sent[index] for index in sorted(drawn_messages)),
         pins=tuple(pins),
-        omissions=tuple(omissions),
+        omissions=tuple(_omissions(len(clients.background), len(sent))),
     )
 
 
@@ -90,6 +90,8 @@ def _omissions(operations: int, messages: int) -> Iterator[str]:
         yield f"{share} operations are drawn, those closest to key events; pale bars aggregate the rest"
     if messages > MAX_MESSAGES:
         yield f"{MAX_MESSAGES:,} of {messages:,} messages are drawn, those closest to key events"
+    if messages:
+        yield "the only known messages are the votes that elected a leader"
 
 
 def _end_s(evidence: Evidence, pins: Iterable[Pin]) -> float:
@@ -104,26 +106,9 @@ def _key_instants(pins: Sequence[Pin], lanes: Iterable[Lane]) -> list[float]:
     return sorted({span.from_s for lane in lanes for span in lane.spans})
 
 
-def _violation_window(
-    pins: Sequence[Pin],
-    invoked_s: Sequence[float],
-    final_burst_s: tuple[float, float] | None,
-    from_s: float,
-    to_s: float,
-) -> tuple[float, float] | None:
-    """Return the (start, end) to zoom to, with a margin, or None without a violation.
-
-    It runs from the first cited operation to the violation. If no operation is cited, it is `final_burst_s`.
-    """
-    if not pins:
-        return None
-    if invoked_s:
-        until_s = pins[0].at_s
-        since_s = min(*invoked_s, until_s)
-    elif final_burst_s:
-        since_s, until_s = final_burst_s
-    else:
-        return None
+def _with_margin(window: tuple[float, float], from_s: float, to_s: float) -> tuple[float, float]:
+    """Return the (start, end) of `window`, padded on both sides within the axis from `from_s` to `to_s`."""
+    since_s, until_s = window
     margin_s = max((until_s - since_s) * MARGIN, (to_s - from_s) / MIN_MARGIN_PARTS)
     return max(from_s, since_s - margin_s), min(to_s, until_s + margin_s)
 
