@@ -7,7 +7,7 @@
 * `drawing` lays them out as SVG. `static/chart.js` only zooms it, so the chart also works without scripts.
 * `page` renders the HTML and stores it.
 * `terminal`, `brief` (one screen) and `link_matrix` produce plain text. `console` and `progress` print it.
-* `stacks` selects stuck threads. `new_lines` and `log_excerpts` select relevant log lines.
+* `stacks` selects stuck threads. `log_excerpts` selects relevant log lines.
 * `generated_test` turns a run into a pytest file. `export` writes a bug report, and `redaction` removes its secrets.
 
 Rules:

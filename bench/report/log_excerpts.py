@@ -1,17 +1,23 @@
-"""The log lines relevant to a result: a panic with its stack, or what is new since the fault."""
+"""The log lines relevant to a result: a panic with its stack, or what is new since the fault.
+
+A line is new if its pattern is: its words, without numbers, IDs and paths. Access logs and heartbeats have the same
+patterns before and after a fault, so they drop out however many they are.
+"""
 
 import math
 import re
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from bench.checkers.logs import CAUSE, LogPatterns, readable
+from bench.checkers.logs import CAUSE, COLOUR, LogPatterns, readable
+from bench.checkers.notes import causes_since_s
 from bench.checkers.waivers import LATE_LINES_S
+from bench.core.analysis.periods import fault_periods
 from bench.core.evidence import Evidence, LogLine
 from bench.core.text.phrases import without_middle
-from bench.core.timeline import Started
+from bench.core.timeline import RecoveryBegan, RoundEnded, Started
 from bench.core.verdict import CheckResult, Verdict
-from bench.report.new_lines import NewLine, new_lines, suspected_fault_s
 from bench.runs.store import StoredRun
 
 LINES = 18
@@ -29,6 +35,18 @@ LIVE_LINE = re.compile(r"(?P<node>\S+) +(?P<at_s>\d+\.\d{4}) (?=[A-Z]+ )(?:INFO 
 SIMULATED_LINE = re.compile(r" *(?P<at_s>\d+\.\d{4})  (?P<node>\S+) +(?P<text>.*)")
 FRAME = re.compile(r"\s+at ")
 TIMESTAMP = re.compile(r"\[?(\d{4}[-/]\d\d[-/]\d\d[T ]|\d\d \w{3} \d{4} )\d\d:\d\d:\d\d[\d.,:+Z-]*\]?\s+")
+MAX_COMPARED_CHARS = 500
+WORD = re.compile(r"(?<![\w/-])[^\W\d]++(?:-[^\W\d]++)*+(?![\w/-])")
+JSON_MESSAGE = re.compile(r'"@?(?:level|msg|message|err|error)": ?"([^"\\]*(?:\\.[^"\\]*)*)')
+STACK_FRAME = re.compile(r"\t|\s\s+[a-zF]|Traceback |goroutine \d+ |created by |\S+\((\W*0x.*|\.\.\.)?\)$")
+"""The lines of a stack trace in Java, Node.js, Python or Go, except for its error."""
+ERROR = re.compile(r"(?i)fatal|erro|\berr\b|exception")
+WARNING = re.compile(
+    r"(?i)warn|fail(?!over)|cannot|can t|could ?n|unable|invalid|unexpected|mismatch|missing|reject|giving up"
+    r"|truncat|discard|roll(ing )?back"
+)
+UNREACHABLE = re.compile(r"(?i)connect|dial|socket|stream|broken pipe|brokenpipe|time(d )?out|deadline|unreachable")
+"""A correct node logs these errors at every cut or kill."""
 
 
 class Excerpt(NamedTuple):
@@ -75,9 +93,9 @@ def node_excerpt(log: Sequence[LogLine], evidence: Evidence, result: CheckResult
         own = _lines_of_process(log, result.nodes[0], until_s, evidence)
         heading = f"the log of {result.nodes[0]} at its crash"
         return Excerpt({heading: _around_panic(own, limit or STACK_LINES)} if own else {})
-    fault_s = suspected_fault_s(evidence, result, until_s)
+    fault_s = _suspected_fault_s(evidence, result, until_s)
     read_until_s = until_s + LATE_OUTPUT_S if until_s < evidence.end_s else until_s
-    ranked = new_lines((line for line in log if line.node in nodes and line.at_s <= read_until_s), evidence, fault_s)
+    ranked = _new_lines((line for line in log if line.node in nodes and line.at_s <= read_until_s), evidence, fault_s)
     if not ranked:
         return Excerpt({})
     shown = sorted(ranked[: limit or LINES], key=lambda new: new.line.at_s)
@@ -85,6 +103,80 @@ def node_excerpt(log: Sequence[LogLine], evidence: Evidence, result: CheckResult
     if len(shown) < len(ranked):
         heading += f" (the {len(shown)} most severe of {len(ranked)})"
     return Excerpt({heading: list(map(_with_count, shown))}, ranked[0].line.at_s)
+
+
+class NewLine(NamedTuple):
+    line: LogLine
+    """The first line of its pattern since the fault."""
+    nodes: list[str]
+    """The node of each line with that pattern."""
+    is_repeat: bool
+    """Whether the pattern has also followed a fault of an earlier round."""
+    severity: int
+
+
+def _suspected_fault_s(evidence: Evidence, result: CheckResult | None, until_s: float) -> float | None:
+    """Return the start of the earliest fault that may have caused `result`, or None if no fault began by `until_s`.
+
+    In a run with rounds, the faults of rounds before the failing one are ignored, unless there are no others.
+    """
+    periods = [period for period in fault_periods(evidence.timeline) if period.since_s <= until_s]
+    rounds = list(evidence.records(RoundEnded))
+    if result and rounds:
+        since_s = causes_since_s(result, evidence)
+        is_in_unfinished_round = any(rounds[-1].at_s <= period.since_s <= (result.since_s or 0) for period in periods)
+        if is_in_unfinished_round and not any(evidence.records(RecoveryBegan)):
+            since_s = rounds[-1].at_s
+        periods = [period for period in periods if period.until_s >= since_s] or periods
+    return periods[0].since_s if periods else None
+
+
+def _new_lines(log: Iterable[LogLine], evidence: Evidence, fault_s: float | None) -> list[NewLine]:
+    """Return one log line for each message pattern first seen after `fault_s`, by severity and then by time.
+
+    An error that has followed an earlier fault counts too, because a round may do harm only at its second attempt.
+    Without a fault, every pattern counts, and the latest comes first.
+    """
+    by_pattern: dict[str, list[LogLine]] = defaultdict(list)
+    for line in log:
+        if not STACK_FRAME.match(line.message):
+            by_pattern[_pattern(line.message)].append(line)
+    by_pattern.pop("", None)
+    since_s = fault_s or 0.0
+    healthy_until_s = min([since_s, *(period.since_s for period in fault_periods(evidence.timeline))])
+    found = []
+    for pattern, lines in by_pattern.items():
+        later = [line for line in lines if line.at_s >= since_s]
+        if not later or lines[0].at_s < healthy_until_s:
+            continue
+        is_repeat = len(later) < len(lines)
+        severity = _severity(later[0].message, pattern) - 2 * is_repeat
+        if severity >= 0:
+            found.append(NewLine(later[0], [line.node for line in later], is_repeat, severity))
+    found.sort(key=lambda new: new.line.at_s, reverse=fault_s is None)
+    return sorted(found, key=lambda new: -new.severity)
+
+
+def _pattern(message: str) -> str:
+    """Reduce a log message to its words, without numbers, IDs and paths, so that similar lines compare equal.
+
+    For a JSON line, only the level, message and error fields are used.
+    """
+    text = COLOUR.sub("", message[:MAX_COMPARED_CHARS])
+    if text.startswith("{") and ('msg"' in text or 'message"' in text):
+        text = " ".join(JSON_MESSAGE.findall(text))
+    return " ".join(WORD.findall(text))
+
+
+def _severity(message: str, pattern: str) -> int:
+    """Return 4 for a panic or a disk error, 3 for an error, 2 for a warning, 1 for a network error, and else 0."""
+    if LogPatterns().search(message):
+        return 4
+    if not ERROR.search(pattern) and not WARNING.search(pattern):
+        return 0
+    if UNREACHABLE.search(pattern):
+        return 1
+    return 3 if ERROR.search(pattern) else 2
 
 
 def _with_count(new: NewLine) -> str:
