@@ -68,7 +68,7 @@ def _check_hits(check: str, evidence: Evidence, *, allows_chance: bool) -> Check
         last = rounds[-1]
         reason = f"no round met its precondition; {last.ended.round}: {last.unmet_precondition}"
         return CheckResult(check, Verdict.UNKNOWN, reason)
-    faults = [(record.fault, hits) for record, hits in _hits(evidence)]
+    faults = [(record.fault, hits) for record, hits in evidence.derive(_hits)]
     if not faults:
         return CheckResult(check, Verdict.SKIPPED, "no fault was injected")
     if missed := _first_miss(faults, allows_chance=allows_chance):
@@ -128,14 +128,10 @@ def half_closes(evidence: Evidence) -> list[CheckResult]:
 
 def round_results(evidence: Evidence) -> list[RoundResult]:
     """Return each round's result, including whether its required faults had an effect."""
-    rounds = list(evidence.records(RoundEnded))
-    if not rounds:
-        return []
-    faults = list(_hits(evidence))
     results = []
-    for ended in rounds:
+    for ended in evidence.records(RoundEnded):
         misses: dict[str, list[str]] = defaultdict(list)
-        for record, hits in faults:
+        for record, hits in evidence.derive(_hits):
             if ended.since_s <= record.at_s < ended.at_s:
                 misses[record.fault.kind].append(hits.missed)
         missed = [kind for kind, reasons in misses.items() if all(reasons)]
@@ -170,12 +166,12 @@ def _missed_upgrade(evidence: Evidence, *, allows_chance: bool) -> str:
 
 def faults_that_hit(evidence: Evidence) -> set[str]:
     """Return the kinds of the faults that have taken effect at least once."""
-    return {record.fault.kind for record, hits in _hits(evidence) if not hits.missed}
+    return {record.fault.kind for record, hits in evidence.derive(_hits) if not hits.missed}
 
 
 def coverage_of(evidence: Evidence) -> Coverage:
     """Count the run's faults, rounds and operations. An operator's request counts as a fault."""
-    faults = [(record.fault.kind, hits.missed) for record, hits in _hits(evidence)]
+    faults = [(record.fault.kind, hits.missed) for record, hits in evidence.derive(_hits)]
     faults += [("upgrades", "") for ran in evidence.records(VersionRan) if ran.changes]
     admin = (op for op in evidence.history if op.request.access is Access.ADMIN)
     requests = {op.request: op for op in sorted(admin, key=lambda op: op.ok)}  # Retries count once.
@@ -252,12 +248,13 @@ def bypass_reason(evidence: Evidence) -> str | None:
     return f"traffic got past the link faults: {bypass.link} was bypassed through {bypass.detail}"
 
 
-def _hits(evidence: Evidence) -> Iterator[tuple[FaultBegan | FaultArmed, Hits]]:
-    """Yield each fault that began or never triggered, with a count of the packets or calls that it affected."""
+def _hits(evidence: Evidence) -> list[tuple[FaultBegan | FaultArmed, Hits]]:
+    """Return each fault that began or never triggered, with a count of the packets or calls that it affected."""
     ends: dict[int, list[FaultEnded]] = defaultdict(list)
     for ended in evidence.records(FaultEnded):
         ends[ended.number].append(ended)
-    attempts_s = evidence.derive(_attempts_by_link)
+    attempts_s = _attempts_by_link(evidence)
+    found: list[tuple[FaultBegan | FaultArmed, Hits]] = []
     for began in evidence.records(FaultBegan):
         own_ends = ends[began.number]
         hits = combined_hits(ended.hits for ended in own_ends)
@@ -269,12 +266,13 @@ def _hits(evidence: Evidence) -> Iterator[tuple[FaultBegan | FaultArmed, Hits]]:
                 times_s = attempts_s.get(_link_of_attempts(period), [])
                 attempts += bisect_left(times_s, period.until_s) - bisect_left(times_s, period.since_s)
             hits = _with_attempts(hits, attempts, began)
-        yield began, hits or UNCOUNTED
+        found.append((began, hits or UNCOUNTED))
     for armed in evidence.records(FaultArmed):
         own_ends = ends[armed.number]
         hits = own_ends[-1].hits if own_ends else None
         if hits and hits.missed:
-            yield armed, hits
+            found.append((armed, hits))
+    return found
 
 
 def _link_of_attempts(period: Period) -> Target:
