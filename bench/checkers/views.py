@@ -14,16 +14,10 @@ from bench.checkers.waivers import Outage
 from bench.core.analysis import views
 from bench.core.analysis.backoff import backoff_periods
 from bench.core.analysis.membership import Membership
-from bench.core.analysis.periods import (
-    active_faults,
-    cluster_fault_periods,
-    down_periods,
-    stall_periods,
-    with_permanent_strands,
-)
+from bench.core.analysis.periods import active_faults, cluster_fault_periods, down_periods, with_permanent_strands
 from bench.core.evidence import Evidence
 from bench.core.operations import Access
-from bench.core.timeline import Ready, RecoveryBegan, ViewsPolled
+from bench.core.timeline import BenchStalled, Ready, RecoveryBegan, ViewsPolled
 from bench.core.verdict import CheckResult, Verdict
 
 CHECK = "views_converge"
@@ -62,9 +56,11 @@ def _final_disagreement(evidence: Evidence) -> list[CheckResult]:
 def fault_free_periods(evidence: Evidence, since_s: float, also_busy: Iterable[Interval]) -> Iterator[Interval]:
     """Yield the intervals without faults, restarts or `also_busy` that are longer than the recovery deadline."""
     faults = with_permanent_strands(cluster_fault_periods(evidence))
-    periods = (*faults, *backoff_periods(evidence.timeline), *stall_periods(evidence))
+    periods = (*faults, *backoff_periods(evidence.timeline))
     busy = [(period.since_s, period.until_s + period.delay_s) for period in periods]
     busy += [(period.since_s, period.until_s + evidence.restart_s) for period in down_periods(evidence)]
+    # While the bench stalled, the nodes were stalled too, or were waiting for its syscall interceptor.
+    busy += [(stall.since_s, stall.at_s) for stall in evidence.records(BenchStalled)]
     for began_s, ended_s in gaps_between([*busy, *also_busy], since_s, evidence.end_s):
         if ended_s - began_s > recovery_deadline_s(evidence.settings):
             yield began_s, ended_s

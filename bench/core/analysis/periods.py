@@ -139,16 +139,6 @@ def _traced_stops(evidence: Evidence) -> Iterator[Stopped]:
                 yield Stopped(record["at_s"], node)
 
 
-def stall_periods(evidence: Evidence) -> Iterator[Period]:
-    """Yield a period for every node whenever the bench's own process was stalled.
-
-    The nodes were then stalled too, or were waiting for the bench's syscall interceptor.
-    """
-    for stall in evidence.records(BenchStalled):
-        for node in dict.fromkeys(start.node for start in evidence.records(Started)):
-            yield Period(stall.since_s, stall.at_s, node)
-
-
 def after_awake(timeline: Iterable[Record], since_s: float, seconds: float) -> float:
     """Return `since_s` plus `seconds`, postponed by the time for which the bench's process stalled in between."""
     due_s = since_s + seconds
