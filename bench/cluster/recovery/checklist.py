@@ -120,7 +120,7 @@ class RecoveryChecklist:
         not_reads = (Access.ADMIN, Access.WRITE) if workload.write else (Access.ADMIN,)
         self._reads = [op for op in recent if op.request.access not in not_reads]
         serving = (node for node, state in self.membership.items() if state in SERVING_STATES)
-        self.servers = [node for node in serving if self._has_clients(node) and node not in self._down]
+        self.servers = [node for node in serving if self._starts[node].has_clients and node not in self._down]
         """The nodes to which the recovery phase sends requests."""
 
     def rows(self) -> list[ChecklistRow]:
@@ -256,7 +256,9 @@ class RecoveryChecklist:
         leader = self.membership.leader
         if node in self._down:
             return CheckState.REFUSED, "exited again after a restart"
-        is_unlisted = bool(self.membership.listed) and node not in self.membership.listed and self._has_clients(node)
+        is_unlisted = (
+            bool(self.membership.listed) and node not in self.membership.listed and self._starts[node].has_clients
+        )
         if leader and is_unlisted and node != leader.node:
             detail = f"is not among the members of the leader {leader.node}, and no request removed it"
             return CheckState.REFUSED, detail
@@ -355,11 +357,8 @@ class RecoveryChecklist:
             return CheckState.INCONCLUSIVE, "was not restarted with all other nodes"
         return self._running(node)
 
-    def _has_clients(self, node: str) -> bool:
-        return node in self._starts and self._starts[node].has_clients
-
     def _why_no_requests(self, node: str) -> str:
-        return "" if self._has_clients(node) else f"no client connects to the role {self._starts[node].role}"
+        return "" if self._starts[node].has_clients else f"no client connects to the role {self._starts[node].role}"
 
     def _must_serve(self, refused: Operation) -> bool:
         """Return whether a node must serve a request that it has refused. In many systems, only a leader does."""
