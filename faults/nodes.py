@@ -65,16 +65,6 @@ class NodeState:
         """Whether these faults may make the node exit."""
         return self.disk_full or self.fsync_fails
 
-    @property
-    def at_next_fsync(self) -> Callable[[], None] | None:
-        """One function that runs all fsync callbacks, or None if there are none."""
-
-        def run_all() -> None:
-            for callback in self.fsync_callbacks:
-                callback()
-
-        return run_all if self.fsync_callbacks else None
-
 
 HEALTHY = NodeState()
 DOWN = NodeState(down=True)

@@ -175,7 +175,7 @@ class SimulatedProcesses(Processes):
         if state.fsync_fails != previous.fsync_fails:
             simulated.disk.fails_next = state.fsync_fails
         if state.fsync_callbacks != previous.fsync_callbacks:
-            simulated.at_next_fsync = state.at_next_fsync
+            simulated.at_next_fsync = list(state.fsync_callbacks)
         if state.clock_rate != previous.clock_rate:
             simulated.set_clock_rate(self._base_rates[node] if state.clock_rate is None else state.clock_rate)
             self._check_drift()

@@ -68,8 +68,8 @@ class SimulatedNode:
         simulator.addresses[name] = frozenset((self.address,))
         self._links = simulator.network.from_node[name]
         self.process: SimulatedProcess | None = None
-        self.at_next_fsync: Callable[[], None] | None = None
-        """A callback to run during the next fsync, unless cleared first."""
+        self.at_next_fsync: list[Callable[[], None]] = []
+        """The callbacks to run during the next fsync. Replacing the list cancels them."""
         self.records: list[TraceRecord] = []
         self._http_random = simulator.engine.random(f"http/{name}").random
         self._http: SimulatedHttpServer | None = None
@@ -208,14 +208,15 @@ class SimulatedNode:
     # Callbacks from the process
 
     def fsync_started(self, took_s: float) -> None:
-        if self.at_next_fsync is not None:
+        if self.at_next_fsync:
             delay_s = took_s * self.draw_random()
             self._simulator.engine.after(delay_s, self._during_fsync, (self.process, self.at_next_fsync))
 
-    def _during_fsync(self, planned: tuple[SimulatedProcess, Callable[[], None]]) -> None:
-        process, action = planned
-        if self.at_next_fsync is action and process is self.process:
-            action()
+    def _during_fsync(self, planned: tuple[SimulatedProcess, list[Callable[[], None]]]) -> None:
+        process, callbacks = planned
+        if self.at_next_fsync is callbacks and process is self.process:
+            for callback in callbacks:
+                callback()
 
     def trace(self, records: Sequence[Transition]) -> None:
         """Append the records to the trace as a real node writes them, with times on the simulator's clock."""

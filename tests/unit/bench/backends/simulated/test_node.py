@@ -232,7 +232,7 @@ def test_node_converges_after_a_torn_write() -> None:
         simulator = start_cluster(seed=seed)
         follower = simulator.nodes[followers_of(simulator)[0]]
         follower.disk.transactional = False
-        follower.at_next_fsync = partial(follower.kill, torn=True)
+        follower.at_next_fsync = [partial(follower.kill, torn=True)]
         put(simulator, leader_of(simulator), seconds=0.5)
         assert follower.process is None
         kept.add(last_synced(simulator, follower.name))
@@ -245,9 +245,9 @@ def test_node_converges_after_a_torn_write() -> None:
 def test_cancelled_fsync_callback_does_not_run() -> None:
     simulator = start_cluster()
     follower = simulator.nodes[followers_of(simulator)[0]]
-    follower.disk.extra_s, follower.at_next_fsync = 1.0, follower.kill
+    follower.disk.extra_s, follower.at_next_fsync = 1.0, [follower.kill]
     put(simulator, leader_of(simulator), seconds=0.01)
-    follower.at_next_fsync = None
+    follower.at_next_fsync = []
     pass_time(simulator, 2.0)
     assert follower.process is not None
 
