@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from bench.backends.simulated.clients import SimulatedClientGroup
-from bench.backends.simulated.mechanisms import SimulatedDisks, SimulatedLinks, SimulatedProcesses
+from bench.backends.simulated.mechanisms import SimulatedDisks, SimulatedProcesses
 from bench.backends.simulated.observer import Observer
 from bench.backends.simulated.simulator import Simulator
 from bench.cluster.backend.injector import Injector, OnError
@@ -81,7 +81,7 @@ class SimulatedBackend(Backend):
         state.traces = {name: node.records for name, node in simulator.nodes.items()}
         self.processes: SimulatedProcesses = SimulatedProcesses(simulator, state)
         disks = SimulatedDisks(self.simulator.nodes, plan.settings.node.snapshot_threshold)
-        mechanisms = Mechanisms(self.processes, disks, SimulatedLinks(self.simulator))
+        mechanisms = Mechanisms(self.processes, disks, simulator.network)
         super().__init__(state, mechanisms)
         self._last_reported: dict[str, Status] = {}
         self.processes.backend = self

@@ -1,10 +1,10 @@
-"""The simulated processes, disks and links on which faults act."""
+"""The simulated processes and disks on which faults act."""
 
 import contextlib
 import inspect
 import itertools
 import traceback
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
@@ -16,41 +16,14 @@ from bench.backends.simulated.simulator import Simulator
 from bench.checkers.traces.clocks import drift_is_bounded
 from bench.cluster.backend.protocol import Backend, requesting
 from bench.cluster.backend.state import ClusterState
-from bench.core.errors import UnsupportedError, ViolationError
+from bench.core.errors import ViolationError
 from bench.core.operations import Join, Outcome
 from bench.core.timeline import Exited, Killed, Started, Stopped
-from faults.active import ActiveFaults
-from faults.kinds.mechanisms import Disks, Hits, Links, Processes
-from faults.links import CLIENT, Address, Link, LinkState
+from faults.kinds.mechanisms import Disks, Processes
 from faults.nodes import DOWN, HEALTHY, NodeState
 from node.raft import Raft
 
 NODE_PACKAGE = Path(inspect.getfile(Raft)).parents[1]
-
-
-class SimulatedLinks(Links):
-    def __init__(self, simulator: Simulator) -> None:
-        self._network = simulator.network
-
-    @property
-    def faults(self) -> ActiveFaults[Link, LinkState]:
-        return self._network.faults
-
-    def count_hits(self, links: Sequence[Link], effect: LinkState) -> Callable[[Sequence[Link]], Hits]:
-        simulated = self._network.links
-        before = {link: simulated[link].attempted for link in links if link.source != CLIENT}
-
-        def hits(some: Sequence[Link]) -> Hits:
-            return Hits(sum(simulated[link].attempted - before[link] for link in some if link in before), "message")
-
-        return hits
-
-    def reset(self, links: Collection[Link]) -> int:
-        self._network.reset(links)
-        return len(links)
-
-    def client_routes(self, node: str, *, recorded: bool = False) -> dict[str, tuple[Address, Address]]:
-        raise UnsupportedError("simulated nodes have no ports")
 
 
 class SimulatedDisks(Disks):

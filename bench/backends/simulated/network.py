@@ -12,15 +12,17 @@ stay in flight for long.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
 import msgspec
 
 from bench.backends.simulated.engine import Engine
+from bench.core.errors import UnsupportedError
 from faults.active import ActiveFaults
-from faults.links import CLIENT, UP, Link, LinkState, Mode, client_links, peer_links
+from faults.kinds.mechanisms import Hits, Links
+from faults.links import CLIENT, UP, Address, Link, LinkState, Mode, client_links, peer_links
 from node.peers import Origin
 from node.raft.messages import AnyMessage
 from node.rounds import ConnectionChanged, PeerUnreachable
@@ -241,7 +243,7 @@ class SimulatedLink:
             resend(item)
 
 
-class SimulatedNetwork:
+class SimulatedNetwork(Links):
     """All simulated links between nodes and clients, with their active `faults` applied."""
 
     def __init__(
@@ -258,7 +260,7 @@ class SimulatedNetwork:
         names = tuple(nodes)
         self._on_change = on_change
         links = (*client_links(names), *peer_links(names), *(Link(name, CLIENT) for name in names))
-        self.faults = ActiveFaults(links, UP, self._enforce)
+        self._faults = ActiveFaults(links, UP, self._enforce)
         self.links = {
             link: SimulatedLink(
                 engine, link, engine.random(f"network/{link}").random, None if CLIENT in link else bounds
@@ -273,6 +275,21 @@ class SimulatedNetwork:
             if link.target != CLIENT:
                 self.from_node[link.source][link.target] = simulated
 
+    @property
+    def faults(self) -> ActiveFaults[Link, LinkState]:
+        return self._faults
+
+    def count_hits(self, links: Sequence[Link], effect: LinkState) -> Callable[[Sequence[Link]], Hits]:
+        before = {link: self.links[link].attempted for link in links if link.source != CLIENT}
+
+        def hits(some: Sequence[Link]) -> Hits:
+            return Hits(sum(self.links[link].attempted - before[link] for link in some if link in before), "message")
+
+        return hits
+
+    def client_routes(self, node: str, *, recorded: bool = False) -> dict[str, tuple[Address, Address]]:
+        raise UnsupportedError("simulated nodes have no ports")
+
     def deliver_to(self, receivers: Mapping[str, Receive]) -> None:
         """Set the callback for messages to each node and to `CLIENT`. A node's also gets its connection events."""
         for link, simulated in self.links.items():
@@ -286,13 +303,14 @@ class SimulatedNetwork:
             if link.target == node:
                 simulated.reset()
 
-    def reset(self, links: Collection[Link]) -> None:
-        """Reset the connections of these links. A blackholed link is reset only when it heals."""
+    def reset(self, links: Collection[Link]) -> int:
+        """Reset each link's connection, and return their number. A blackholed link is reset only when it heals."""
         uncut = [link for link in links if self.faults.states[link].cut is not Mode.BLACKHOLE]
         for link in uncut:
             if link.target != CLIENT:  # Clients open all their connections.
                 self.links[link].reset()
         self._on_change([link.target for link in uncut if link.source == CLIENT])
+        return len(links)
 
     def end_connections_to(self, node: str) -> None:
         """Reset the peers' connections to a node whose process has ended."""
