@@ -263,8 +263,8 @@ class Links(abc.ABC):
         """
 
 
-class Mechanisms(NamedTuple):
-    """All parts of a cluster that a fault can act on."""
+class Mechanisms:
+    """The parts of a backend that a fault can act on."""
 
     processes: Processes
     disks: Disks

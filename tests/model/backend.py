@@ -38,7 +38,7 @@ from bench.systems.spec import SystemSpec
 from bench.systems.wire.connection import DecodedConnection
 from bench.workloads.key_value.requests import Put
 from faults.active import ActiveFaults
-from faults.kinds.mechanisms import Disks, Hits, Links, Mechanisms, Processes
+from faults.kinds.mechanisms import Disks, Hits, Links, Processes
 from faults.links import CLIENT, UP, Address, Link, LinkState, Mode, peer_links
 from faults.nodes import NodeState
 from tests.model.system import ELECTION_S, TICK_S, Design, NotLeaderError, System, UnavailableError, Version
@@ -82,7 +82,9 @@ class ModelBackend(Backend):
         self._stalled_s = 0.0
         self.system = System(design, plan.nodes, plan.settings.deadline_s, self._on_exit)
         self._links = _Links(plan.nodes, self.engine)
-        mechanisms = Mechanisms(_Processes(plan, self), _Disks(), self._links)
+        self.links = self._links
+        self.processes = _Processes(plan, self)
+        self.disks = _Disks()
         state = ClusterState(
             plan,
             recorder,
@@ -92,7 +94,7 @@ class ModelBackend(Backend):
             expected=definition.expected,
             **options,
         )
-        super().__init__(state, mechanisms, DeadlineClock(self._read_clock))
+        super().__init__(state, DeadlineClock(self._read_clock))
         self.deferred_start = _DeferredStart(self)
         self._errors = ErrorScanner(definition.log_patterns, self.expected, self.timeline)
         self._statuses = StatusLog(self.timeline, self._digest)

@@ -68,7 +68,6 @@ from bench.systems.protocol import Connection, NodePlan
 from faults import stalls
 from faults.background import background_thread
 from faults.host import host
-from faults.kinds.mechanisms import Mechanisms
 from faults.links import Address, Link
 from faults.network.toxiproxy import start_servers
 from faults.processes.managed import allow_open_files
@@ -138,11 +137,12 @@ class LiveBackend(Backend):
         self._cpu_meter = host.CpuMeter()
         self._nodes: dict[str, LiveNode] = {}
         """Empty until the cluster is opened, which assigns the ports. The parts share this dictionary."""
-        super().__init__(self.state, self._create_parts(self.state, server), DeadlineClock(self.state.read_clock))
+        self._create_parts(self.state, server)
+        super().__init__(self.state, DeadlineClock(self.state.read_clock))
         self.timeline.listeners.append(self._on_record)
 
-    def _create_parts(self, state: LiveState, toxiproxy_binary: Path) -> Mechanisms:
-        """Create the backend's components in dependency order, and return those that inject faults."""
+    def _create_parts(self, state: LiveState, toxiproxy_binary: Path) -> None:
+        """Create the backend's components in dependency order."""
         system = self.system
         nodes = self._nodes
         timeline = state.timeline
@@ -155,7 +155,6 @@ class LiveBackend(Backend):
         self.processes: LiveProcesses = LiveProcesses(state, nodes, applications, self.links, self._joins)
         self.disks: LiveDisks = LiveDisks(state, nodes, self._joins.on_wipe)
         self.stacks: LiveStacks = LiveStacks(state, self.processes, nodes)
-        return Mechanisms(self.processes, self.disks, self.links)
 
     @contextlib.contextmanager
     def opened(self) -> Iterator[None]:

@@ -27,7 +27,6 @@ from bench.systems.bundled.konsul import KonsulDefinition
 from bench.systems.bundled.konsul_http import why_not_applicable
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
-from faults.kinds.mechanisms import Mechanisms
 from node.seeded_bugs import Parts, load
 
 T = TypeVar("T")
@@ -80,9 +79,9 @@ class SimulatedBackend(Backend):
         self.simulator = simulator
         state.traces = {name: node.records for name, node in simulator.nodes.items()}
         self.processes: SimulatedProcesses = SimulatedProcesses(simulator, state)
-        disks = SimulatedDisks(self.simulator.nodes, plan.settings.node.snapshot_threshold)
-        mechanisms = Mechanisms(self.processes, disks, simulator.network)
-        super().__init__(state, mechanisms)
+        self.disks = SimulatedDisks(simulator.nodes, plan.settings.node.snapshot_threshold)
+        self.links = simulator.network
+        super().__init__(state)
         self._last_reported: dict[str, Status] = {}
         self.processes.backend = self
 

@@ -247,7 +247,7 @@ class Injector:
             return
         backend.timeline.record(FaultBegan(backend.now_s, injection.number, fault, tuple(added), {}))
         old = injection.handle
-        new = fault.begin(backend.mechanisms, added)
+        new = fault.begin(backend, added)
         # Either handle removes the cut from any link, but each counts only the hits on its own.
         injection.handle = Handle(old.end, lambda links: combined_hits((old.hits(links), new.hits(links))))
         injection.targets += tuple(added)
@@ -291,12 +291,12 @@ class Injector:
         self._check_endpoints(fault, targets)
         if not targets and resolve == self.resolve:  # In a schedule, two roles may mean one node by chance.
             raise UserError(f"cannot inject {type(fault).__name__}: there are no such links; name other nodes")
-        fault.check(backend.mechanisms, targets)
+        fault.check(backend, targets)
         backend.timeline.record(FaultBegan(backend.now_s, number, cast("AnyFault", fault), targets, roles))
         try:
             if isinstance(fault, DamagedFile):
                 self._require_minority(str(*targets))
-            handle = fault.begin(backend.mechanisms, targets)
+            handle = fault.begin(backend, targets)
         except BaseException:
             backend.timeline.record(FaultEnded(backend.now_s, number, targets, Hits(0, "target")))
             raise
@@ -326,7 +326,7 @@ class Injector:
             raise UserError(f"cannot wait for an event of {outside[0]}: only nodes have triggers; use wait_for_line")
         if isinstance(fault, Cut):  # A misspelt port must not wait for the trigger.
             links = list(backend.links.faults.states)
-            fault.check(backend.mechanisms, links)
+            fault.check(backend, links)
 
         def accepts(node: str, event: FileSyscall | str) -> bool:
             if isinstance(event, FileSyscall) and len(seen_calls) < MAX_CALLS_SHOWN:

@@ -184,7 +184,7 @@ class DeferredStart:
         """Wait for the running nodes to form a cluster. Raises WaitTimeoutError only if its setup fails."""
 
 
-class Backend(abc.ABC):
+class Backend(Mechanisms, abc.ABC):
     """The nodes, links, clients and clock of one cluster.
 
     Its plan, capabilities and evidence are always available. Nodes, links and clients work only inside `opened`.
@@ -205,8 +205,8 @@ class Backend(abc.ABC):
     """Whether a recovery phase that stalls waits longer and restarts all nodes, to find out what ends the outage."""
     stacks = Stacks()
 
-    def __init__(self, state: ClusterState, mechanisms: Mechanisms, clock: DeadlineClock | None = None) -> None:
-        """Assemble the backend from its parts. Without `clock`, deadlines do not allow for stalls of the machine."""
+    def __init__(self, state: ClusterState, clock: DeadlineClock | None = None) -> None:
+        """Set all but the `Mechanisms`, which a subclass adds. Without `clock`, deadlines ignore machine stalls."""
         self.state = state
         self.plan = state.plan
         self.nodes = state.plan.nodes
@@ -218,10 +218,6 @@ class Backend(abc.ABC):
         self.left_out = state.left_out
         self.clock = clock or DeadlineClock(lambda: (state.now_s, 0.0))
         self.fail_fast = FailFastMonitor(state.timeline, state.evidence)
-        self.mechanisms = mechanisms
-        self.processes = mechanisms.processes
-        self.disks = mechanisms.disks
-        self.links = mechanisms.links
         self.client_groups: list[ClientGroup] = []
         self.client_numbers = itertools.count()
         self.client_timeouts_s: dict[int, float] = {}
@@ -287,7 +283,7 @@ class Backend(abc.ABC):
         what = "every node has the cluster configuration"
         self.wait_until(lambda: all(map(self._is_configured, self.nodes)), what, UP_DEADLINE_S)
 
-    def _form_cluster(self) -> None:  # noqa: B027
+    def _form_cluster(self) -> None:
         """Run the system's own cluster setup, if it has any, and wait for it to finish. Raises WaitTimeoutError."""
 
     def _is_configured(self, node: str) -> bool:
@@ -303,7 +299,7 @@ class Backend(abc.ABC):
         """
         return 0.0
 
-    def check_final_state(self) -> None:  # noqa: B027
+    def check_final_state(self) -> None:
         """Raise ViolationError if the converged cluster breaks an invariant. Only the fuzzer has such invariants."""
 
     # Node status
@@ -390,7 +386,7 @@ class Backend(abc.ABC):
     def _create_client_group(self, clients: Sequence[ClientState], rate: Rate) -> ClientGroup:
         """Create the group for these clients, without starting it."""
 
-    def disconnect_clients(self) -> None:  # noqa: B027
+    def disconnect_clients(self) -> None:
         """Close idle client connections, so that nodes release their resources, such as unacknowledged messages."""
 
     def check_clients(self) -> None:

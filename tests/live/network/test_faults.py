@@ -69,7 +69,6 @@ class ProxiedNetwork(Network):
             now_s=0.0,
             processes=SimpleNamespace(applications={}),
             fail_fast=Mock(),
-            mechanisms=SimpleNamespace(links=links),
             links=links,
             timeline=SimpleNamespace(record=self.timeline.append),
             state=SimpleNamespace(require=lambda *needs: None),
