@@ -51,6 +51,9 @@ class RunningProgram(Protocol):
     def describe(self) -> str:
         """Return the program's state and last output line, for use in a timeout message."""
 
+    def why_clock_jump_missed(self) -> str:
+        """Return why the jump of the program's wall clock does not reach its processes, or "" if it does."""
+
     def accept_exit(self) -> None:
         """Mark the program's exits so far as expected, so that `check` does not raise for them."""
 
@@ -148,10 +151,6 @@ class Processes(abc.ABC):
     @abc.abstractmethod
     def set_version(self, node: str, system: str | None = None) -> None:
         """Make the node run the version `system` from its next start on; by default, the last configured version."""
-
-    def why_clock_jump_missed(self, node: str) -> str:
-        """Return why the jump of the node's wall clock does not reach its processes, or "" if it does."""
-        raise NotImplementedError
 
     def moved(self, node: str, for_s: float) -> AbstractContextManager[None]:
         """Restart the node at a new address, and send join requests for it for `for_s` seconds.

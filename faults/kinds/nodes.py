@@ -446,7 +446,7 @@ class ClockJump(NodeFault, frozen=True):
     @contextmanager
     def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits]:
         def count_hits() -> Hits:
-            if why := cluster.processes.why_clock_jump_missed(node):
+            if why := cluster.processes.program(node).why_clock_jump_missed():
                 return Hits(1, NODE, why)
             assert hits_on_node is not None
             return hits_on_node()

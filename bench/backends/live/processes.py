@@ -254,9 +254,6 @@ class LiveProcesses(Processes):
         else:
             pause_all(programs)
 
-    def why_clock_jump_missed(self, node: str) -> str:
-        return self.program(node).why_clock_jump_missed()
-
     def set_version(self, node: str, system: str | None = None) -> None:
         version = fetch_version(self._state.spec, system)
         self[node].plan = replace(self[node].plan, version=version)
