@@ -12,7 +12,7 @@ from faults.kinds.base import NODE, Fault, Handle, Milliseconds, Name, Names, co
 from faults.kinds.mechanisms import Hits, Mechanisms
 from faults.nodes import DOWN, Damage, NodeState
 
-CountHits = Callable[[], Hits]
+CountHits = Callable[[], Hits | None]
 
 
 def _node_hits(missed: str = "") -> Hits:
@@ -33,8 +33,8 @@ class NodeFault(Fault, frozen=True):
         raise NotImplementedError
 
     @contextmanager
-    def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits | None]:
-        """Apply the fault to one node during the block. Yield a function that counts what it has affected, or None."""
+    def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits]:
+        """Apply the fault to one node during the block. Yield a function that returns its hits, or None if unknown."""
         starts = cluster.processes.starts
         starts_before = starts[node]
         # A fault that precedes all starts delays or accompanies the node's first one.
@@ -61,11 +61,7 @@ class NodeFault(Fault, frozen=True):
             for node in nodes:
                 blocks[node].close()
 
-        def hits(nodes: Sequence[str]) -> Hits | None:
-            selected = [counters[node] for node in nodes]
-            return combined_hits(count_hits() for count_hits in selected if count_hits is not None)
-
-        return Handle(end, hits)
+        return Handle(end, lambda nodes: combined_hits(counters[node]() for node in nodes))
 
 
 class Stop(NodeFault, frozen=True):
@@ -106,7 +102,7 @@ class Kill(Stop, frozen=True):
         return super().begin(cluster, targets)
 
     @contextmanager
-    def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits | None]:
+    def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits]:
         missed = f"{node} was not killed: it made no fsync in {{data}} meanwhile; check that its files are there"
         if self.during_fsync:
             with cluster.processes.killed_during_fsync(node) as was_killed:
@@ -319,17 +315,18 @@ class DiskFault(NodeFault, frozen=True):
     """The message for a fault that had no effect. It follows the node's name."""
 
     @contextmanager
-    def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits | None]:
+    def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits]:
         before = cluster.disks.hits(node)
 
-        def count_hits() -> Hits:
-            assert before is not None
+        def count_hits() -> Hits | None:
+            if before is None:
+                return None
             now = cluster.disks.hits(node) or {}
             calls = now.get(self.COUNTER, 0) - before.get(self.COUNTER, 0)
             return Hits(calls, "call", "" if calls else f"{node} {self.ADVICE}", by_chance=True)
 
         with super().inject(cluster, node):
-            yield None if before is None else count_hits
+            yield count_hits
 
 
 class SlowDisk(DiskFault, frozen=True):
@@ -445,10 +442,9 @@ class ClockJump(NodeFault, frozen=True):
 
     @contextmanager
     def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits]:
-        def count_hits() -> Hits:
+        def count_hits() -> Hits | None:
             if why := cluster.processes.program(node).why_clock_jump_missed():
                 return Hits(1, NODE, why)
-            assert hits_on_node is not None
             return hits_on_node()
 
         with super().inject(cluster, node) as hits_on_node:
