@@ -138,7 +138,7 @@ class LinkToxic:
 
 @dataclass(frozen=True)
 class LinkState:
-    """The effect of one or more faults on a link. Raises ValueError for values out of range."""
+    """The effect of one or more faults on a link. The faults' own fields limit the values."""
 
     cut: Mode | None = None
     latency_ms: int = 0
@@ -155,13 +155,6 @@ class LinkState:
 
     def __post_init__(self) -> None:
         convert_fields(self)
-        if self.latency_ms < 0 or self.jitter_ms < 0:
-            raise ValueError("a delay cannot be negative")
-        if self.rate_kib_s is not None and self.rate_kib_s < 1:
-            raise ValueError("the bandwidth must be at least 1 KiB/s; to stall all traffic, cut with mode hold")
-        for probability in (self.loss, self.duplication, self.reordering):
-            if not 0 <= probability <= 1:
-                raise ValueError(f"{probability} is not a probability; use a value between 0 and 1")
 
     def __add__(self, other: LinkState) -> LinkState:
         """Combine two states: the stricter cut, the lower limit, summed delays and independent noise."""

@@ -8,6 +8,8 @@ from collections.abc import Mapping
 import pytest
 
 from faults.active import ActiveFaults
+from faults.errors import UserError
+from faults.kinds import Bandwidth, Delay, PacketLoss
 from faults.links import UP, LinkState, Mode
 from faults.nodes import DOWN, HEALTHY, NodeState
 
@@ -79,14 +81,14 @@ def test_failed_injection_is_rolled_back() -> None:
 
 
 @pytest.mark.parametrize(
-    ("state", "message"),
+    ("kind", "fields"),
     [
-        ({"latency_ms": -1}, "a delay cannot be negative"),
-        ({"jitter_ms": -1}, "a delay cannot be negative"),
-        ({"rate_kib_s": 0}, "cut with mode hold"),
-        ({"loss": 1.5}, r"1\.5 is not a probability"),
+        (Delay, {"latency_ms": -1}),
+        (Delay, {"latency_ms": 1, "jitter_ms": -1}),
+        (Bandwidth, {"rate_kib_s": 0}),
+        (PacketLoss, {"loss": 1.5}),
     ],
 )
-def test_invalid_link_state_is_rejected(state: dict[str, float], message: str) -> None:
-    with pytest.raises(ValueError, match=message):
-        LinkState(**state)  # type: ignore[arg-type]
+def test_no_fault_has_an_invalid_link_state(kind: type, fields: dict[str, float]) -> None:
+    with pytest.raises(UserError, match=f"invalid {list(fields)[-1]} for"):
+        kind(sources=("n1",), **fields)
