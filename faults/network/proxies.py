@@ -25,7 +25,7 @@ from faults.network.child_sockets import reset_on_exit
 from faults.network.firewall import SETTLE_POLL_S, Firewall, Rules
 from faults.network.sockets import accept_queue
 from faults.network.toxics import REFUSING_STREAMS, Streams, Toxics, UserChange, adds_cut, duplex_streams, place_toxics
-from faults.network.toxiproxy import ToxiproxyError, ToxiproxyServer, stop_servers
+from faults.network.toxiproxy import ToxiproxyError, ToxiproxyServer
 from faults.network.traffic import ActivityMeter, ByteCounter
 from faults.unpatched import time
 
@@ -108,10 +108,21 @@ class ToxiproxyNetwork:
     def servers(self) -> list[ToxiproxyServer]:
         return list(self._servers.values())
 
+    def start(self) -> None:
+        """Start all Toxiproxy servers concurrently. Raises ToxiproxyError if one fails; call `close` even then."""
+        for server in self.servers:
+            server.launch()
+        for server in self.servers:
+            server.create_proxies()
+        self.sync_with_nodes()
+
     def close(self) -> None:
-        """Stop all Toxiproxy servers for good, and clear the firewall."""
+        """Stop all Toxiproxy servers concurrently and for good, and clear the firewall."""
         with self.faults.lock:
-            stop_servers(self.servers)
+            for server in self.servers:
+                server.begin_stop()
+            for server in self.servers:
+                server.stop()
             self._firewall.clear()
 
     def state(self) -> Mapping[Link, LinkState]:

@@ -284,22 +284,6 @@ class ToxiproxyServer:
         return any(Address(listener.host, listener.port) == self.api for listener in host.listeners(process.pid))
 
 
-def start_servers(servers: Collection[ToxiproxyServer]) -> None:
-    """Start the servers concurrently. Raises ToxiproxyError if one fails; the caller must still stop all of them."""
-    for server in servers:
-        server.launch()
-    for server in servers:
-        server.create_proxies()
-
-
-def stop_servers(servers: Collection[ToxiproxyServer]) -> None:
-    """Stop the servers concurrently and permanently."""
-    for server in servers:
-        server.begin_stop()
-    for server in servers:
-        server.stop()
-
-
 def servers_by_source(
     binary: Path, routes: Collection[Route], free_address: Callable[[], Address], log: Path
 ) -> dict[str, ToxiproxyServer]:

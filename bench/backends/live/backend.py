@@ -69,7 +69,6 @@ from faults import stalls
 from faults.background import background_thread
 from faults.host import host
 from faults.links import Address, Link
-from faults.network.toxiproxy import start_servers
 from faults.processes.managed import allow_open_files
 from faults.unpatched import direct_loopback, reference_counted, time
 
@@ -179,8 +178,7 @@ class LiveBackend(Backend):
             exits.enter_context(self.processes.opened(partial(self._joins.add_if_wiped, self), self.statuses))
             exits.callback(self.links.proxies.close)
             exits.callback(self._connections.close)
-            start_servers(servers.values())
-            self.links.proxies.sync_with_nodes()
+            self.links.proxies.start()
             exits.callback(self.links.api.close)
             for source in servers:
                 self.links.api.serve(self.links.proxies, source, ports.first_free(API_BASE).port)
