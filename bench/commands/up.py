@@ -239,7 +239,7 @@ def _print_result(run: store.StoredRun) -> None:
 
 def _serve(cluster: LiveCluster, options: UpOptions, stop_requests: StopRequests, out: Console) -> str:
     """Make a first write, then serve the control API and show the status until shutdown. Return why it shut down."""
-    from bench.control.serving import serving  # Slow to import, and --detach does not need it.
+    from bench.control.api import serving  # Slow to import, and --detach does not need it.
 
     leader = cluster.put(FIRST_WRITE_KEY, "write") if cluster.supports("put") else cluster.nodes[0]
     seconds = time.time() - psutil.Process().create_time() - options.fetch_s

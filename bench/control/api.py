@@ -5,11 +5,14 @@ in `bench.control.commands`. Without the token, only the static page of `bench.c
 with another website's Host or Origin are rejected even with the token.
 """
 
+import contextlib
 import hmac
+import os
 import secrets
 import socket
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -19,8 +22,14 @@ from waitress import wasyncore
 from werkzeug.exceptions import Forbidden, HTTPException, NotFound, RequestEntityTooLarge, Unauthorized
 
 from bench import PROGRAM
-from bench.control.commands import CommandHandler
-from bench.control.dashboard.pages import PAGE, page_blueprint
+from bench.backends.live.backend import LiveCluster
+from bench.control import registry
+from bench.control.command_log import recording_commands
+from bench.control.commands import CommandHandler, Commands
+from bench.control.dashboard.pages import PAGE, cluster_blueprint, page_blueprint
+from bench.control.dashboard.recent import WINDOW_S
+from bench.control.lifecycle import StopRequests
+from bench.core.timeline import DumpReason
 from faults.errors import describe_os_error
 
 TOKEN_PATH = "/token"
@@ -29,6 +38,31 @@ THREADS = 8
 MAX_BODY = 64 * 1024
 HOSTS = ["127.0.0.1", "localhost"]
 """Accepted values of the Host header."""
+
+
+@contextlib.contextmanager
+def serving(
+    name: str, cluster: LiveCluster, stop_requests: StopRequests, listener: socket.socket | None = None
+) -> Iterator[Commands]:
+    """Serve the control API and list the cluster in the registry during the block. Call this in `registry.reserved`."""
+    backend = cluster.backend
+    # The cluster may stay up all day, so limit its memory.
+    backend.state.retention_s = WINDOW_S
+    for node in cluster.nodes:
+        backend.processes[node].synced.copy_to_disk(backend.recording.folder)
+    backend.links.api.recording = partial(recording_commands, cluster)
+    token = secrets.token_urlsafe(32)
+    commands = Commands(cluster, lambda by: stop_requests.put(f"taken down by: {by}"))
+    server = ControlServer(control_app(token, commands.table, cluster_blueprint(cluster, commands)), listener)
+    threading.Thread(target=backend.stacks.dump, args=(DumpReason.HEALTH,), name="stacks", daemon=True).start()
+    try:
+        folder = str(backend.recording.folder)
+        with backend.processes.unsupervised():
+            registry.register(name, registry.RegistryEntry(server.url, token, os.getpid(), folder))
+            yield commands
+    finally:
+        registry.unregister(name)
+        server.stop()
 
 
 class ControlServer:

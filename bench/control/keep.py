@@ -78,7 +78,7 @@ def replay_until_kept(
 @contextlib.contextmanager
 def kept(cluster: Cluster, failure: CheckResult, stop_requests: StopRequests) -> Iterator[None]:
     """Stop a failed run's clients and recording, print the failure, and serve the control API during the block."""
-    from bench.control.serving import serving  # Slow to import.
+    from bench.control.api import serving  # Slow to import.
 
     assert isinstance(cluster, LiveCluster)
     backend = cluster.backend
