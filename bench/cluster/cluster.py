@@ -321,11 +321,7 @@ class Cluster:
         def accepts(node: str, event: FileSyscall | str) -> bool:
             return isinstance(event, FileSyscall) and selects(node, event)
 
-        def fire(node: str) -> None:
-            if action:
-                action(node)
-
-        return self.backend.watching(Watch(Trigger("*", after=after), accepts, fire), needs)
+        return self.backend.watching(Watch(Trigger("*", after=after), accepts, action or (lambda _: None)), needs)
 
     # Processes, disks and clocks
 

@@ -120,7 +120,7 @@ class Watch:
 
     trigger: Trigger
     accepts: Callable[[str, FileSyscall | str], bool]
-    fire: Callable[[str], None]
+    fire: Callable[[str], object]
     holds: bool = True
     """Whether the syscall is first held briefly, while the node's other threads run (`faults.syscalls.breakpoints`)."""
 
