@@ -43,14 +43,8 @@ from faults.kinds.base import ANY
 from faults.links import CLIENT, Link, Mode
 from faults.phrases import counted, listed
 
-HEALABLE = {
-    "cut": Cut,
-    "delay": Delay,
-    "bandwidth": Bandwidth,
-    "packet-loss": PacketLoss,
-    "strand": Strand,
-    "toxic": Toxic,
-}
+LASTING_LINK_FAULTS = (Cut, Delay, Bandwidth, PacketLoss, Strand, Toxic)
+HEALABLE = {fault.kind.replace("_", "-"): fault for fault in LASTING_LINK_FAULTS}
 """The fault for each value of `heal --only`."""
 ALL = "all"
 """The argument that selects all nodes."""
