@@ -239,10 +239,6 @@ class Links(abc.ABC):
         """Drop the node's packets during the block, so that peers do not see a kill close its connections."""
         return nullcontext()
 
-    def startup_hint(self) -> str:
-        """Return a limitation of the links that may explain why a new cluster does not serve, or ""."""
-        return ""
-
     def ports(self, node: str) -> list[str]:
         """Return the names of the ports at which other nodes reach this one."""
         return []

@@ -222,9 +222,6 @@ class LiveLinks(Links):
     def ports_on(self, link: Link) -> list[str]:
         return [route.port_name for route in self.proxies.routes if route.link in (link, link.reverse)]
 
-    def startup_hint(self) -> str:
-        return next((record.effect for record in select(self._timeline, HalfClosed)), "")
-
     def reset(self, links: Collection[Link]) -> int:
         return self.proxies.reset(links)
 

@@ -11,7 +11,7 @@ from bench.cluster.recovery.convergence import differing_views
 from bench.core.case import UP_DEADLINE_S
 from bench.core.errors import DidNotStartError, WaitTimeoutError
 from bench.core.status import elected_leader
-from bench.core.timeline import Remark
+from bench.core.timeline import HalfClosed, Remark, select
 from bench.systems.protocol import NodePlan, System
 from faults.nodes import HEALTHY
 
@@ -59,8 +59,8 @@ def await_formed(
         problem = f"the cluster was not ready after {UP_DEADLINE_S * backend.plan.settings.wait_factor:g} s: {why}"
         if mistake := system.why_misconfigured(has_timed_out=True):
             raise WaitTimeoutError(f"{problem}; {mistake}") from None
-        if hint := backend.links.startup_hint():
-            problem += f"; {hint}"
+        if half_closed := next(select(backend.timeline, HalfClosed), None):
+            problem += f"; {half_closed.effect}"
         advice = f"see {log} for the nodes' errors, or raise --timeout-scale if they are only slow"
         raise WaitTimeoutError(f"{problem}; {advice}") from None
 

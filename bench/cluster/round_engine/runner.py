@@ -33,7 +33,7 @@ from bench.core.errors import (
     WaitTimeoutError,
 )
 from bench.core.operations import Access
-from bench.core.timeline import DumpReason, RoundEnded, RoundsPlanned, RoundsStopped, StopCause
+from bench.core.timeline import DumpReason, HalfClosed, RoundEnded, RoundsPlanned, RoundsStopped, StopCause, select
 from bench.core.user_code.tracebacks import without_pytest
 from bench.core.verdict import Verdict
 from bench.core.workload import Workload
@@ -102,8 +102,8 @@ class RoundRunner:
         errors = Counter(op.reason or "no response" for op in failed)
         facts = [f"most common error: {error}" for error, _ in errors.most_common(1)]
         facts += [f"{node}: {status or 'no status'}" for node, status in self._backend.statuses().items()]
-        if hint := self._backend.links.startup_hint():
-            facts.append(hint)
+        if half_closed := next(select(self._backend.timeline, HalfClosed), None):
+            facts.append(half_closed.effect)
         return "; ".join(facts)
 
     # A case

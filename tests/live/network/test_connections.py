@@ -12,6 +12,7 @@ from bench.api import CLIENT, CheckResult, Cluster, Link, Mode, Strand, Verdict,
 from bench.checkers.fault_coverage import faults_hit, no_bench_failure
 from bench.core.errors import WaitTimeoutError
 from bench.core.evidence import Evidence
+from bench.core.timeline import HalfClosed, select
 from bench.report.terminal import explain
 from bench.runs.runner import Run
 from faults.errors import UserError
@@ -203,7 +204,7 @@ def test_the_error_of_a_cluster_that_half_closes_names_that_limit(
     tmp_path: Path, toxiproxy: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with unopened(plan(2, system=f"{TOYS / 'quorum.toml'}@bug=half_close"), tmp_path, toxiproxy) as cluster:
-        time_out_when(cluster.backend.links.startup_hint, monkeypatch)
+        time_out_when(lambda: any(select(cluster.timeline, HalfClosed)), monkeypatch)
         with pytest.raises(WaitTimeoutError, match=r"n\d half-closed a connection to n\d"), cluster:
             pass
 
