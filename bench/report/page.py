@@ -145,8 +145,9 @@ def _risk_of(result: CheckResult) -> str:
 
 def describe_check(check: str) -> str:
     """Return the first paragraph of a built-in check's docstring, or "" for other names."""
-    docstring = inspect.getdoc(checking.find(check)) or ""
-    first_paragraph = docstring.partition("\n\n")[0]
+    function = checking.find(check)
+    docstring = inspect.getdoc(function) if function else None  # Since Python 3.13, None has a docstring too.
+    first_paragraph = (docstring or "").partition("\n\n")[0]
     return " ".join(first_paragraph.split())
 
 
