@@ -165,7 +165,8 @@ def test_programs_start_with_default_signals(workdir: Path, via_launcher: bool) 
     done = run_program(launcher.command_for([argv]) if via_launcher else argv, env={}, folder=workdir, timeout_s=20)
     blocked, ignored = (int(mask, 16) for mask in done.stdout.split()[1:4:2])
     assert blocked == 0
-    assert ignored == 0
+    # glibc's posix_spawn, which Python 3.13 uses, ignores the C library's internal signals.
+    assert [number for number in signal.valid_signals() if ignored & (1 << (number - 1))] == []
 
 
 def test_a_command_that_times_out_leaves_no_process(workdir: Path) -> None:
