@@ -1,6 +1,6 @@
 """The key-value workloads. They differ in their generators, and share their requests, final reads and checks.
 
-* `requests`, `generators`, `client`: what clients send.
+* `requests`, `generators`: what clients send.
 * `durability`: acknowledged writes survive.
 * `anomalies`: the classification of a wrong read.
 * `sessions`: stale reads return written values and never go back, and batch reads are atomic.
