@@ -9,8 +9,7 @@ from functools import cache, cached_property
 from typing import TYPE_CHECKING
 
 from bench.core.operations import Outcome, Request, Response
-from bench.systems.http_request import HttpRequest
-from faults.network.http_client import HttpClient, HttpResponse
+from faults.network.http_client import HttpClient, HttpRequest, HttpResponse
 from faults.unpatched import new_session
 
 if TYPE_CHECKING:

@@ -9,6 +9,7 @@ from ssl import SSLContext, SSLEOFError
 from typing import Any, NamedTuple
 from urllib.parse import quote
 
+import msgspec
 from httptools import HttpParserError, HttpResponseParser
 
 from faults import stalls
@@ -19,6 +20,20 @@ LENGTH_HEADERS = ("content-length", "transfer-encoding")
 UNESCAPED_IN_PATH = "!$%&'()*+,/:;=?@[]"
 FIRST_FINAL_STATUS = 200
 """Lower statuses, such as 100 Continue, only precede the response."""
+
+
+class HttpRequest(NamedTuple):
+    method: str
+    path: str
+    body: Any = None
+    """Text, or a value to send as JSON."""
+    headers: Mapping[str, str] = {}
+
+    def encode(self) -> tuple[Mapping[str, str], bytes]:
+        """Return the headers and the UTF-8 body to send."""
+        if self.body is None or isinstance(self.body, str):
+            return self.headers, (self.body or "").encode()
+        return {"Content-Type": "application/json", **self.headers}, msgspec.json.encode(self.body)
 
 
 class HttpResponse(NamedTuple):

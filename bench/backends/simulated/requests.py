@@ -14,9 +14,9 @@ from urllib.parse import parse_qsl, unquote
 import msgspec
 
 from bench.core.operations import Outcome, Request, Response
-from bench.systems import http_request
 from bench.systems.bundled import konsul_http
 from bench.workloads.key_value.requests import Freshness, Get
+from faults.network import http_client
 from node.client_requests import ClientRequest
 from node.web.endpoints import ENDPOINTS, Endpoint
 from node.web.replies import ApiError, HttpRequest, Reply, invalid_body
@@ -49,7 +49,7 @@ def parse_request(request: Request) -> ParsedRequest:
         return ParsedRequest(endpoint, received, error.reply)
 
 
-def _body_of(sent: http_request.HttpRequest, endpoint: Endpoint) -> object:
+def _body_of(sent: http_client.HttpRequest, endpoint: Endpoint) -> object:
     if endpoint.body is None or (sent.body is None and not endpoint.needs_body):
         return None
     return msgspec.convert(sent.body, endpoint.body.type)

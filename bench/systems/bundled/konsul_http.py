@@ -14,7 +14,6 @@ from msgspec.json import Decoder
 
 from bench.core.errors import UnsupportedError
 from bench.core.operations import Join, Leave, Outcome, Request, Response, TakeSnapshot, Transfer
-from bench.systems.http_request import HttpRequest
 from bench.systems.wire.http_api import HttpApi, HttpTemplate
 from bench.workloads import FUNCTIONS
 from bench.workloads.key_value import KEY_VALUE
@@ -32,6 +31,7 @@ from bench.workloads.key_value.requests import (
 )
 from faults.errors import UserError
 from faults.links import Address
+from faults.network.http_client import HttpRequest
 
 T = TypeVar("T")
 

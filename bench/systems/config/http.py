@@ -22,11 +22,10 @@ from bench.core.text.phrases import without_middle
 from bench.systems.config.functions import FunctionConnection
 from bench.systems.config.schema import CasRequest, GetRequest, RequestSpec, SystemConfig, to_jmespath
 from bench.systems.config.templates import fill, fill_table
-from bench.systems.http_request import HttpRequest
 from bench.systems.sessions import HttpConnection
 from bench.workloads.key_value.requests import MISMATCH
 from faults.links import Address
-from faults.network.http_client import LENGTH_HEADERS, HttpClient, HttpResponse
+from faults.network.http_client import LENGTH_HEADERS, HttpClient, HttpRequest, HttpResponse
 
 SUCCESSFUL = range(200, 300)
 REDIRECTIONS = range(300, 400)

@@ -12,10 +12,9 @@ from urllib.parse import unquote, urljoin, urlsplit
 
 from bench.systems.config.schema import TlsTable
 from bench.systems.config.templates import fill
-from bench.systems.http_request import HttpRequest
 from faults import stalls
 from faults.links import Address
-from faults.network.http_client import HttpClient, HttpResponse
+from faults.network.http_client import HttpClient, HttpRequest, HttpResponse
 
 HANDSHAKE_TIMEOUT_S = 1.0
 MAX_REDIRECTS = 10

@@ -19,7 +19,6 @@ from bench.core.case import NodeSettings, Plan, Settings
 from bench.core.operations import Join, Leave, Operation, Outcome, Request, Response, TakeSnapshot, Transfer
 from bench.systems.bundled.konsul import environment
 from bench.systems.bundled.konsul_http import build_request, parse_response
-from bench.systems.http_request import HttpRequest
 from bench.systems.protocol import NodePlan
 from bench.systems.spec import DEFAULT_SYSTEM, NAMES, SystemSpec
 from bench.workloads import WORKLOADS
@@ -38,6 +37,7 @@ from bench.workloads.key_value.requests import (
 )
 from faults.errors import UserError
 from faults.links import Address
+from faults.network.http_client import HttpRequest
 from node.config import RaftConfig, TransportLimits, read_config
 from node.raft import FlowLimits, Timing
 from node.snapshots import SnapshotPolicy
