@@ -12,9 +12,9 @@ import math
 from collections.abc import Callable
 from typing import Any
 
-from bench.backends.simulated import requests
 from bench.backends.simulated.process import SimulatedProcess
 from bench.backends.simulated.requests import ClientCall, parse_request
+from bench.systems.bundled.konsul_http import parse_response
 from bench.workloads.key_value.requests import Freshness, Get, GetAll
 from node.client_requests import REQUEST_TIMEOUTS_S, ClientResponse, Read
 from node.raft import LogPosition
@@ -156,6 +156,6 @@ class SimulatedHttpServer:
             return
         request.answered = True
         simulator = self._simulator
-        response = requests.parse_reply(reply, request.request, simulator.served_at)
+        response = parse_response(request.request, reply.status, reply.body, reply.location or "", simulator.served_at)
         simulator.observer.replied(self._name, request, response, simulator.engine.now)
         simulator.network.responses[self._name].send((request, response))

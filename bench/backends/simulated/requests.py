@@ -5,7 +5,7 @@ The live client (`bench.systems.bundled.konsul_http`) builds requests and parses
 """
 
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import NamedTuple
@@ -91,9 +91,3 @@ class ClientCall:
     def freshness(self) -> Freshness:
         """The read consistency that the client requested. STALE for any request other than `Get`."""
         return self.request.freshness if isinstance(self.request, Get) else Freshness.STALE
-
-
-def parse_reply(reply: Reply, request: Request, served_at: Mapping[str, str]) -> Response:
-    """Parse a reply as the live client does. `served_at` maps HTTP addresses to nodes."""
-    redirect_to = konsul_http.redirect_target(reply.location, served_at) if reply.location else ""
-    return konsul_http.parse_response(request, reply.status, reply.body, redirect_to)

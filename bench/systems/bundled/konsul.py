@@ -15,7 +15,6 @@ from bench.systems.bundled.konsul_http import (
     UNREADABLE,
     build_request,
     parse_response,
-    redirect_target,
     why_not_applicable,
 )
 from bench.systems.bundled.module import NodeProcess
@@ -82,8 +81,8 @@ class KonsulSystem(System):
         nodes_by_address = {str(plan.external): peer for peer, plan in peers.items()}
 
         def parse(request: Request, response: HttpResponse) -> Response:
-            redirect = redirect_target(response.headers.get("location", ""), nodes_by_address)
-            return parse_response(request, response.status_code, response.content, redirect)
+            location = response.headers.get("location", "")
+            return parse_response(request, response.status_code, response.content, location, nodes_by_address)
 
         return HttpConnection(HttpClient(node.proxy, timeout_s), partial(build_request, addresses=addresses), parse)
 

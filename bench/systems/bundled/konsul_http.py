@@ -192,11 +192,14 @@ RequestBody = bytes | Mapping[str, object]
 """A raw or already decoded JSON body."""
 
 
-def parse_response(request: Request, status: int, body: RequestBody, redirect: str = "") -> Response:
-    """Convert an HTTP status and body to the operation's outcome. `redirect` is the node that a redirect names."""
+def parse_response(
+    request: Request, status: int, body: RequestBody, location: str = "", nodes_by_address: Mapping[str, str] = {}
+) -> Response:
+    """Convert an HTTP status and body to the operation's outcome. `location` is the URL of a redirect, if any."""
     try:
         if status >= HTTPStatus.MULTIPLE_CHOICES:
-            return _parse_error(request, status, body, redirect)
+            address = urlsplit(location).netloc
+            return _parse_error(request, status, body, redirect=nodes_by_address.get(address, address))
         decoder, convert = PARSERS[type(request)]
         return convert(_decode(decoder, body))
     except UNREADABLE as error:
@@ -214,12 +217,6 @@ def _parse_error(request: Request, status: int, body: RequestBody, redirect: str
 
 def _decode(decoder: Decoder[T], body: RequestBody) -> T:
     return decoder.decode(body) if isinstance(body, bytes) else msgspec.convert(body, decoder.type)
-
-
-def redirect_target(location: str, nodes_by_address: Mapping[str, str]) -> str:
-    """Return the node that a `Location` header points to, or the address if it is unknown."""
-    address = urlsplit(location).netloc
-    return nodes_by_address.get(address, address)
 
 
 # Requests from external clients
