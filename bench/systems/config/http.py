@@ -29,6 +29,7 @@ from faults.network.http_client import LENGTH_HEADERS, HttpClient, HttpRequest, 
 
 SUCCESSFUL = range(200, 300)
 REDIRECTIONS = range(300, 400)
+NO_HTTP_RESPONSE = HttpResponse(0, b"")
 QUOTED_BODY_BYTES = 200
 """The part of an error's body that the history keeps."""
 FIELD_OF_ITEM = re.compile(r'(?P<item>.*\[\d+\])\."?\w+"?')
@@ -138,22 +139,16 @@ class ConfiguredConnection(HttpConnection):
         self._config = config
         self.functions = functions
         self._administer = administer
-        self._last_response: HttpResponse | None = None
+        self.last_response = NO_HTTP_RESPONSE
 
     def _parse(self, request: Request, response: HttpResponse) -> Response:
-        self._last_response = response
+        self.last_response = response
         return parse_response(self._config, request, response.status_code, response.content)
-
-    @property
-    def last_status(self) -> int | None:
-        """The status of the HTTP response to the last request, if there was one."""
-        return None if self._last_response is None else self._last_response.status_code
 
     @property
     def last_body(self) -> bytes:
         """The body of the HTTP response to the last request if its status was 2xx, and otherwise empty."""
-        response = self._last_response
-        return response.content if response is not None and response.status_code in SUCCESSFUL else b""
+        return self.last_response.content if self.last_response.status_code in SUCCESSFUL else b""
 
     def describe_last(self, request: Request, response: Response) -> tuple[str, str]:
         """Return (request, response) as lines for `doctor`: the last HTTP exchange, or the client function's call."""
@@ -164,12 +159,12 @@ class ConfiguredConnection(HttpConnection):
         http = build_request(self._config, request)
         _, body = http.encode()
         sent = f"{http.method} {http.path[:QUOTED_BODY_BYTES]} {_excerpt(body)}".rstrip()
-        if self._last_response is None:
+        if self.last_response is NO_HTTP_RESPONSE:
             return sent, f"none ({response.reason})"
-        return sent, f"{self._last_response.status_code} {_excerpt(self._last_response.content)}".rstrip()
+        return sent, f"{self.last_response.status_code} {_excerpt(self.last_response.content)}".rstrip()
 
     def call(self, request: Request) -> Response:
-        self._last_response = None
+        self.last_response = NO_HTTP_RESPONSE
         if isinstance(request, AdminRequest):
             return self._administer(request)
         if self.functions is not None and request.function not in self._config.http_requests:
@@ -182,10 +177,9 @@ class ConfiguredConnection(HttpConnection):
 
     def _may_be_cut_off(self) -> bool:
         """Return whether the last HTTP response had no body, although it did not announce an empty one."""
-        last = self._last_response
-        if last is None or self.last_body or last.status_code == HTTPStatus.NO_CONTENT:
+        if self.last_body or self.last_response.status_code == HTTPStatus.NO_CONTENT:
             return False
-        return last.headers.keys().isdisjoint(LENGTH_HEADERS)
+        return self.last_response.headers.keys().isdisjoint(LENGTH_HEADERS)
 
     def close(self) -> None:
         super().close()

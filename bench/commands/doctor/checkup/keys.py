@@ -64,7 +64,7 @@ class Exchange(NamedTuple):
     """The request and the response as they were sent, for the user."""
     body: bytes
     """The body of a successful HTTP response."""
-    status: int | None
+    status: int
 
     @property
     def ok(self) -> bool:
@@ -318,7 +318,7 @@ class KeyProbe:
         if response.outcome is Outcome.OK:
             self._served_functions.add(request.function)
         lines = (f"request to {node}: {sent}", f"response of {node}: {received}")
-        return Exchange(node, response, lines, connection.last_body, connection.last_status)
+        return Exchange(node, response, lines, connection.last_body, connection.last_response.status_code)
 
     # Advice
 
