@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from bench.backends.live.backend import LiveCluster
+from bench.cluster.backend.protocol import running
 from bench.core.evidence import TraceRecord
 from bench.core.operations import Operation
 from bench.core.workload import OpGenerator, Rate
@@ -173,9 +174,5 @@ def _writing(
             operation = yield cluster.new_write(f"k{next(numbers) % KEY_COUNT}", VALUE)
             done.append(operation)
 
-    workers = cluster.backend.client_group([writer() for _ in range(clients)], nodes, rate, timeout_s)
-    workers.start(at_once=True)
-    try:
+    with running(cluster.backend.client_group([writer() for _ in range(clients)], nodes, rate, timeout_s)):
         yield done
-    finally:
-        workers.stop()
