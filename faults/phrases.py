@@ -30,11 +30,11 @@ def describe_target(name: str) -> str:
     return {"leader": "the leader", "follower": "a follower", "any": "any node"}.get(name, name)
 
 
-def some_of(names: Sequence[str]) -> str:
-    """Join the first three names and count the rest, as in ``n1, n2, n3 and 2 more``."""
-    shown = ", ".join(names[:MAX_NAMES])
-    if len(names) > MAX_NAMES:
-        return f"{shown} and {len(names) - MAX_NAMES} more"
+def some_of(names: Sequence[str], limit: int = MAX_NAMES, separator: str = ", ") -> str:
+    """Join the first `limit` names and count the rest, as in ``n1, n2, n3 and 2 more``."""
+    shown = separator.join(names[:limit])
+    if len(names) > limit:
+        return f"{shown} and {len(names) - limit} more"
     return shown
 
 

@@ -312,5 +312,5 @@ def _duration(seconds: float) -> str:
     return f"{seconds:.1f} s" if seconds > 0.9 else f"{1000 * seconds:.3g} ms"
 
 
-def shown_value(value: str | None) -> str:
-    return "no value" if value is None else repr(short(value))
+def shown_value(value: object) -> str:
+    return "no value" if value is None else repr(short(str(value)))

@@ -1,7 +1,7 @@
 """The requests of a key-value store. A key's *index* is the log index of its last write, or 0 if it is absent."""
 
 import unicodedata
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator
 from enum import StrEnum
 from typing import Any, ClassVar
 
@@ -11,6 +11,7 @@ from bench.core.operations import Access, Operation, Outcome, Request, Response
 from bench.core.text.phrases import short
 from faults.arguments import convert_fields
 from faults.errors import UserError
+from faults.phrases import some_of
 
 MISMATCH = "cas mismatch"
 NO_KEY = "key not found"
@@ -80,7 +81,9 @@ class WriteRequest(_OnKeys, frozen=True, gc=False):
 
     def describe(self) -> str:
         changes = [item.describe() for item in self.items]
-        return f"delete {_listed(changes)}" if isinstance(self, Delete | DeleteAll) else _listed(changes, "; ")
+        if isinstance(self, Delete | DeleteAll):
+            return f"delete {some_of(changes, MAX_KEYS_SHOWN)}"
+        return some_of(changes, MAX_KEYS_SHOWN, "; ")
 
     def response_to(self, result: Any, functions: Collection[str]) -> Response:
         if result:
@@ -207,7 +210,7 @@ class GetAll(_OnKeys, frozen=True, gc=False):
         return self.keys
 
     def describe(self) -> str:
-        return f"get {_listed(self.keys)}"
+        return f"get {some_of(self.keys, MAX_KEYS_SHOWN)}"
 
     def response_to(self, result: Any, functions: Collection[str]) -> Response:
         pairs = (_require(result, dict) or {}).items()
@@ -215,11 +218,6 @@ class GetAll(_OnKeys, frozen=True, gc=False):
 
 
 REQUEST_TYPES = (Put, Get, Cas, Delete, SetAll, DeleteAll, GetAll)
-
-
-def _listed(parts: Sequence[str], separator: str = ", ") -> str:
-    more = f" and {len(parts) - MAX_KEYS_SHOWN} more" if len(parts) > MAX_KEYS_SHOWN else ""
-    return f"{separator.join(parts[:MAX_KEYS_SHOWN])}{more}"
 
 
 def _require(result: Any, kind: type) -> Any:

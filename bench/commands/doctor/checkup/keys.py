@@ -22,6 +22,7 @@ from bench.core.text.phrases import short
 from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.systems.config.schema import MIN_VALUE_BYTES
 from bench.systems.config.system import ConfiguredSystem
+from bench.workloads.key_value.anomalies import shown_value
 from bench.workloads.key_value.requests import Cas, Freshness, Get, Put
 from faults.phrases import listed
 
@@ -182,7 +183,7 @@ class KeyProbe:
             if read.response.result == self.value:
                 advice = "that is the value of another key; make both put and get use the key"
             if read.ok and read.response.result is not None:
-                problem = f"{read.node} returned {_shown(read.response.result)} for a missing key"
+                problem = f"{read.node} returned {shown_value(read.response.result)} for a missing key"
                 raise _failure(problem, self._at("get", advice), [read])
 
     def _write_large_value(self) -> None:
@@ -237,7 +238,7 @@ class KeyProbe:
         exchanges = self._repeat(read, self._nodes, is_decided, timeout_s=None)
         if mistakes := wrong(exchanges):
             first = mistakes[0]
-            problem = f"{first.node} returned {_shown(first.response.result)} instead of {_shown(value)}"
+            problem = f"{first.node} returned {shown_value(first.response.result)} instead of {shown_value(value)}"
             later = self._poll_for([first.node], value)
             if later.response.result == value:
                 raise _failure(f"{problem}, and the right value a moment later", LATE_VALUE, [first, later])
@@ -399,10 +400,6 @@ def _has_success(exchanges: Sequence[Exchange]) -> bool:
 
 def _is_final(request: Request, exchange: Exchange) -> bool:
     return exchange.ok or exchange.response.reason in request.REFUSALS
-
-
-def _shown(value: object) -> str:
-    return "no value" if value is None else repr(short(str(value)))
 
 
 def _failure(problem: str, advice: str, exchanges: Sequence[Exchange]) -> StepError:
