@@ -190,14 +190,9 @@ def _as_workload_request(request: Invoke, backend: Backend) -> Request:
         declared = as_declared(replace(request, access=access), request_types())
         if not isinstance(declared, Invoke):
             return declared
-    for workload in supported_workloads(backend):
-        for kind in workload.request_types:
-            if vars(kind).get("function") == request.function and len(kind.__match_args__) == len(request.arguments):
-                _require_types(kind, request.arguments)
+    kinds = (kind for workload in supported_workloads(backend) for kind in workload.request_types)
+    for kind in kinds:
+        if vars(kind).get("function") == request.function and len(kind.__match_args__) == len(request.arguments):
+            for name, argument in zip(kind.__match_args__, request.arguments, strict=True):
+                convert(argument, get_type_hints(kind)[name], name, f"record({request.function!r})")
     return request
-
-
-def _require_types(kind: type[Request], arguments: Sequence[Any]) -> None:
-    types = get_type_hints(kind)
-    for name, argument in zip(kind.__match_args__, arguments, strict=True):
-        convert(argument, types[name], name, f"record({vars(kind)['function']!r})")
