@@ -19,7 +19,7 @@ from bench.control import registry
 from bench.control.client import find, send_command
 from bench.control.registry import DEFAULT_NAME
 from bench.core.encodings import decode
-from bench.core.verdict import Verdict, distinct_violations
+from bench.core.verdict import Verdict, combined, distinct_violations
 from bench.report import terminal
 from bench.report.console import VERDICT_COLOURS, console, describe_split_brain, print_lines
 from bench.runs import interactive, store
@@ -121,27 +121,29 @@ def _check_run(run: StoredRun, system: SystemSpec | None) -> Verdict:
     own_checks = default_workload(system.definition).all_checks if system else ()
     out = console()
     with out.status("checking"):
-        result = recheck(run, own_checks)
-    results = result.results.all
+        rechecked = recheck(run, own_checks)
+    stored = run.results()
+    results = rechecked.all
+    verdict = combined(results)
     distinct = distinct_violations(results)
     shown = [found for found in results if not found.is_secondary or found in distinct]
     lines = [*terminal.results(shown), *terminal.advice(shown)]
-    if result.stored:
-        changed = [found for found in result.stored.all if found not in results]
+    if stored:
+        changed = [found for found in stored.all if found not in results]
         lines += [f"originally {found.verdict} {found.check}: {found.reason}" for found in changed]
     print_lines(out, "\n".join(f"  {line}" for line in lines))
     if run.manifest.machine.code != code_digest():
         print_lines(out, "the run was recorded by another version of the bench")
-    comparison = ", same as the stored results" if result.agrees else f", originally: {terminal.outcome(run)}"
+    comparison = ", same as the stored results" if rechecked == stored else f", originally: {terminal.outcome(run)}"
     if state is RunState.RUNNING:
         print_lines(out, _leaders_note(run))
         comparison = " so far; the cluster is still running"
     elif state is RunState.ENDED and run.manifest.verdict is None:
         comparison = ", checked for the first time"
         if run.manifest.kind is RunKind.UP:
-            interactive.store_case(store.with_results(run, result.results))
-    print_lines(out, comparison, beside=f"[{VERDICT_COLOURS[result.verdict]}]{result.verdict}[/]")
-    return result.verdict
+            interactive.store_case(store.with_results(run, rechecked))
+    print_lines(out, comparison, beside=f"[{VERDICT_COLOURS[verdict]}]{verdict}[/]")
+    return verdict
 
 
 def _leaders_note(run: StoredRun) -> str:

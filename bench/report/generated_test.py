@@ -102,7 +102,7 @@ def as_test(run: StoredRun, file: Path | None = None) -> GeneratedTest:
     case = case_file.read(file) if file.exists() else None
     if case and case.violation and (case.violation.attempts or manifest.kind is not RunKind.UP):
         return _test_of_finding(case, case.violation, manifest)
-    results = run.results() if manifest.verdict else checking.recheck(run).results
+    results = run.results() if manifest.verdict else checking.recheck(run)
     found = results.all if results else ()
     violation = first_violation(found)
     if case and violation and isinstance(case.body, Rounds):

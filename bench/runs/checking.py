@@ -8,7 +8,7 @@ cause code to be executed.
 import itertools
 import math
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 
 from bench.checkers.availability import enough_operations_succeed
@@ -24,7 +24,7 @@ from bench.core.operations import Access, Operation
 from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded
 from bench.core.user_code.timeouts import Limit, TimeLimitError, time_limit, time_limits
 from bench.core.user_code.tracebacks import line_of, user_traceback
-from bench.core.verdict import Check, CheckResult, Verdict, Visibility, by_precedence, combined
+from bench.core.verdict import Check, CheckResult, Verdict, Visibility, by_precedence
 from bench.core.workload import Workload
 from bench.runs.check_table import BUILT_IN_CHECKS, OF_WORKLOADS, SKIP_NOTICES, TRACE_CHECKS, AnyCheck, table
 from bench.runs.manifest import RunKind
@@ -244,31 +244,14 @@ def run_unguarded(check: AnyCheck, evidence: Evidence) -> list[CheckResult]:
     return [CheckResult(name_of(check).removeprefix(USER_PREFIX), Verdict.ERROR, reason, rule=CRASHED)]
 
 
-@dataclass(frozen=True)
-class Recheck:
-    """The results from checking a stored run again, and the original ones."""
-
-    results: CheckResults
-    stored: CheckResults | None
-    """None if the run did not end."""
-
-    @property
-    def verdict(self) -> Verdict:
-        return combined(self.results.all)
-
-    @property
-    def agrees(self) -> bool:
-        return self.results == self.stored
-
-
-def recheck(run: StoredRun, own: Collection[Check] = ()) -> Recheck:
-    """Check a stored run's evidence again, and return the new results with the stored ones. Writes nothing.
+def recheck(run: StoredRun, own: Collection[Check] = ()) -> CheckResults:
+    """Check a stored run's evidence again, and return the new results. Writes nothing.
 
     A user's check must be in `own`; a check that is not found is UNKNOWN. Raises UserError for an unreadable file.
     """
     stored = run.results()
     if stored is not None and stored.all and not stored.offline:  # The run was skipped.
-        return Recheck(stored, stored)
+        return stored
     unused = list[AnyCheck](own)
     checks = [_take_check(name, unused) for name in run.manifest.checks]
     offline = check_run(run.manifest.kind, checks, run.evidence(), is_running=run.state is RunState.RUNNING)
@@ -278,7 +261,7 @@ def recheck(run: StoredRun, own: Collection[Check] = ()) -> Recheck:
         online = (NO_RECOVERY,)
     else:
         online = (DID_NOT_END,)
-    return Recheck(CheckResults(online=online, offline=offline), stored)
+    return CheckResults(online=online, offline=offline)
 
 
 def check_run(

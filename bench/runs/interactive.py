@@ -26,7 +26,7 @@ def case_of(run: StoredRun) -> Case:
     """Return the commands of an `up` session, or of its replay, as a case. Raises UserError if there are none."""
     case = run.case()
     if case is None and run.manifest.kind is RunKind.UP:
-        case = _derive_case(run, checking.recheck(run).results)
+        case = _derive_case(run, checking.recheck(run))
         if case is None:
             raise UserError(f"{run.id} has no steps: no command changed or read its cluster; try `isolate` and `put`")
     if case is None or not isinstance(case.body, Steps):

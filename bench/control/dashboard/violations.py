@@ -66,10 +66,10 @@ class RunningChecks:
 
 def _first_failure(folder: Path, system: str) -> CheckResult | None:
     workload = default_workload(SystemSpec.parse(system).definition)
-    result = recheck(store.read(folder), workload.all_checks)
+    results = recheck(store.read(folder), workload.all_checks)
     # With --keep, the test's outcome is an ERROR only because its run has not ended yet.
-    errors = (check_result for check_result in result.results.offline if check_result.verdict is Verdict.ERROR)
-    return first_violation(result.results.all) or next(errors, None)
+    errors = (result for result in results.offline if result.verdict is Verdict.ERROR)
+    return first_violation(results.all) or next(errors, None)
 
 
 if __name__ == "__main__":

@@ -32,7 +32,7 @@ def assert_valid_also_when_checked_again(run: Run) -> None:
     if run.verdict is Verdict.SKIPPED and run.results[0].check in CAPABILITIES:
         pytest.skip(run.results[0].reason)
     assert run.verdict is Verdict.VALID, explain(run.stored)
-    assert recheck(run.stored).agrees
+    assert recheck(run.stored) == run.stored.results()
 
 
 def test_the_basic_scenarios_pass(tmp_path: Path) -> None:

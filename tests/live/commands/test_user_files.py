@@ -95,7 +95,7 @@ def test_keep_leaves_failed_cluster_running_until_down(terminal: Terminal, kept:
     observations = Status | ViewsPolled | LinksUsed | Overloaded
     events = [record for record in timeline if not isinstance(record, observations)]
     assert isinstance(events[-1], ScenarioEnded)
-    assert recheck(kept_run(terminal)).agrees
+    assert recheck(kept_run(terminal)) == kept_run(terminal).results()
     assert not list((terminal.folder / "state" / "clusters").glob("*.json"))
 
 

@@ -60,7 +60,7 @@ def test_faults_start_in_order_and_all_end(backend: str, tmp_path: Path) -> None
     assert Join("n4") in [operation.request for operation in evidence.history]
     if backend == "simulated":  # On a busy machine, the join may not succeed within its three seconds.
         assert any("n4" in record.get("voters", ()) for record in evidence.traces["n1"]), "n4 did not join"
-    assert recheck(run.stored).agrees, "the stored evidence gives the same findings"
+    assert recheck(run.stored) == run.stored.results(), "the stored evidence gives the same findings"
 
 
 @pytest.mark.parametrize("backend", long_except(["simulated"], ["live", "simulated"]))

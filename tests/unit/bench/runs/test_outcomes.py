@@ -116,7 +116,7 @@ def test_a_run_whose_recovery_was_left_out_is_an_error(tmp_path: Path, monkeypat
     result = run(lambda cluster: cluster.wait_for_leader(), tmp_path)
     assert result.verdict == Verdict.ERROR
     assert result.decisive.reason == "the recovery phase did not finish; please report this bug"
-    assert recheck(result.stored).agrees
+    assert recheck(result.stored) == result.stored.results()
 
 
 def test_an_assertion_of_the_bench_is_an_error_with_its_whole_traceback(tmp_path: Path) -> None:

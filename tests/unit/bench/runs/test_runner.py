@@ -27,7 +27,7 @@ from bench.core.errors import DidNotStartError, ViolationError
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Outcome
 from bench.core.schedule import AnyAction, Clients, Schedule
-from bench.core.verdict import Check, CheckResult, Verdict, Visibility
+from bench.core.verdict import Check, CheckResult, Verdict, Visibility, combined
 from bench.report.page import page
 from bench.report.run_view import view_of
 from bench.report.terminal import explain
@@ -66,8 +66,8 @@ def run(test: Callable[[Cluster], None], runs: Path, **options: Any) -> Run:
 def test_recheck_agrees_with_the_run(tmp_path: Path) -> None:
     result = run_round("full_disk[leader]", tmp_path, backend="simulated")
     rechecked = recheck(store.read(result.folder))
-    assert rechecked.verdict == result.verdict
-    assert rechecked.agrees
+    assert combined(rechecked.all) == result.verdict
+    assert rechecked == result.stored.results()
     assert result.verdict in (Verdict.VALID, Verdict.SKIPPED)
 
 
@@ -111,7 +111,7 @@ def test_explored_case_replays_identically(tmp_path: Path) -> None:
     ) in results
     stored = store.read(result.folder)
     assert stored.case() == explored.case
-    assert recheck(stored).agrees
+    assert recheck(stored) == stored.results()
 
 
 def test_case_needs_one_fault_that_affects_traffic(tmp_path: Path) -> None:
@@ -254,7 +254,7 @@ def test_failed_scenario_is_stored_and_checked(
     assert {check_result.check for check_result in result.results} > {"one_leader_at_a_time", "faults_hit"}
     stored = store.read(result.folder)
     assert stored.state == RunState.ENDED
-    assert recheck(stored).agrees
+    assert recheck(stored) == stored.results()
     assert set(stored.evidence().traces) == set(THREE)
 
 
@@ -310,7 +310,7 @@ def test_operations_after_the_run_are_not_recorded(tmp_path: Path) -> None:
         leaked[0].client("n1").put("late", "v")
     stored = store.read(result.folder)
     assert result.verdict == Verdict.VALID
-    assert recheck(stored).agrees
+    assert recheck(stored) == stored.results()
     assert "late" not in [getattr(item.request, "key", "") for item in stored.evidence().history]
 
 
@@ -322,7 +322,7 @@ def test_interrupted_run_is_stored_as_an_error(tmp_path: Path) -> None:
     assert results is not None
     assert results.online == (CheckResult("outcome", Verdict.ERROR, "interrupted"),)
     assert stored.manifest.verdict == Verdict.ERROR
-    assert recheck(stored).agrees
+    assert recheck(stored) == stored.results()
 
 
 def test_on_failure_sees_a_running_cluster(tmp_path: Path) -> None:
@@ -393,7 +393,7 @@ def test_failure_to_start_is_an_error(
     result = run_test(test_basics.test_three_nodes, tmp_path, backend="simulated")
     assert result.verdict is Verdict.ERROR
     assert message in result.results[0].reason
-    assert recheck(store.read(result.folder)).agrees
+    assert recheck(store.read(result.folder)) == store.read(result.folder).results()
 
 
 def test_stop_timeout_does_not_hide_a_failure(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -529,4 +529,4 @@ def test_checks_with_one_name_are_all_checked_again(tmp_path: Path) -> None:
         lambda _: CheckResult("second", Verdict.INVALID, "is violated"),
     ]
     run = run_test(lambda cluster: cluster.put("a", "1"), tmp_path, backend="simulated", checks=checks, name="two")
-    assert recheck(run.stored, checks).verdict is Verdict.INVALID
+    assert combined(recheck(run.stored, checks).all) is Verdict.INVALID

@@ -37,7 +37,7 @@ def test_the_built_in_scenarios_are_valid_also_when_checked_again(tmp_path: Path
     assert "31 passed, 1 skipped" in done.stdout  # A simulated disk cannot lose its log.
     for run in runs_in(tmp_path / "runs").runs:
         assert run.manifest.verdict in (Verdict.VALID, Verdict.SKIPPED), explain(run)
-        assert recheck(run).agrees
+        assert recheck(run) == run.results()
 
 
 @pytest.mark.long

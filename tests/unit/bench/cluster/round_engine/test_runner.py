@@ -61,7 +61,7 @@ def test_a_passing_case_runs_every_repetition_even_after_a_missed_state(executed
     assert executed.verdict is Verdict.VALID, explain(executed.stored)
     once = [("longer_log", ""), ("hopeless", "timed out after 0.1 s waiting until: two nodes lead")]
     assert [(it.round.name, it.missed) for it in executed.coverage.rounds] == 2 * once
-    assert recheck(executed.stored).agrees
+    assert recheck(executed.stored) == executed.stored.results()
 
 
 def test_a_round_that_starts_the_nodes_runs_once_and_its_fault_comes_first(tmp_path: Path) -> None:
