@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -114,7 +113,7 @@ def run_case(
 ) -> Run:
     """Run the case in the "live" or the "simulated" backend. `options` are passed to `prepare_case`.
 
-    `announce` is called once a violation is certain; in a `search`, only for violations new to that search. `until` is
+    `announce` is called once a violation is certain, unless the case reports it to its `search`. `until` is
     called with the certain violations so far, and stops the run by returning a true value. In a `search`,
     the stored case lists only the rounds that ran. For `on_failure`, see `open_run`.
     """
@@ -123,8 +122,7 @@ def run_case(
     if until and not spec.diagnose:
         spec = replace(spec, is_wanted=until)
     if search:
-        spec = replace(spec, announce=partial(_report_to, search, case.seed, announce), ignored=search.ignored)
-        spec = replace(spec, on_slow_start=partial(search.report_slow_start, case.seed))
+        spec = search.attach(spec)
     session = None
     try:
         with open_run(spec, runs, on_failure) as session:
@@ -134,13 +132,6 @@ def run_case(
         if search and spec.case and run and run.coverage.rounds:
             store.write_atomically(run.folder / store.CASE, run.executed_case(spec.case).to_json())
     return session.run
-
-
-def _report_to(
-    search: SearchHooks, seed: int, announce: Announce | None, folder: Path, evidence: Evidence, found: CheckResult
-) -> None:
-    if search.report_if_new(seed, found, evidence) and announce:
-        announce(folder, evidence, found)
 
 
 @dataclass(frozen=True)

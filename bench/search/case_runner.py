@@ -10,16 +10,15 @@ from functools import partial
 from pathlib import Path
 
 from bench.core.case import Case, Rounds
-from bench.core.evidence import Evidence
-from bench.core.verdict import CheckResult, Verdict, Visibility
+from bench.core.verdict import Verdict, Visibility
 from bench.core.violation import StoredViolation
-from bench.report.brief import early_brief
 from bench.runs import store
 from bench.runs.reproduction import REPRODUCTION_ATTEMPTS, find_in
 from bench.runs.runner import OnFailure, Run, run_case
+from bench.runs.specs import Announce
 from bench.search.capacity import ClusterCount, most_clusters
 from bench.search.case_result import CaseResult
-from bench.search.context import CHECKS, CaseEvent, SearchContext
+from bench.search.context import SearchContext
 from bench.search.pool import WorkerPool, processes, shared_events
 from bench.search.shrink import ROUNDS_PER_ATTEMPT
 from bench.systems.config.threads import discard_library_logs
@@ -49,8 +48,8 @@ class CaseRunner:
     diagnose: bool = False
     wanted: StoredViolation | None = None
     """The violation at which a run stops, if its case stores none."""
-    explain: Callable[[str], None] | None = None
-    """Called mid-run with the explanation of a proven violation other than `wanted`. Unused in a search."""
+    announce: Announce | None = None
+    """Called mid-run with a proven violation other than `wanted`. Unused in a search."""
 
     def record(self, case: Case, on_failure: OnFailure | None = None) -> Run:
         """Run the case in this process, and store its run whatever the verdict. For `on_failure`, see `open_run`."""
@@ -65,16 +64,9 @@ class CaseRunner:
             diagnose=self.diagnose,
             search=self.search,
             on_failure=on_failure,
-            announce=partial(self._announce, case.seed) if self.search or self.explain else None,
+            announce=self.announce,
             until=partial(find_in, wanted=wanted) if wanted else None,
         )
-
-    def _announce(self, seed: int, folder: Path, evidence: Evidence, found: CheckResult) -> None:
-        text = early_brief(folder, evidence, found)
-        if self.search:
-            self.search.events.append(CaseEvent(seed, CHECKS, seconds=0.0, explanation=text))
-        elif self.explain:
-            self.explain(text)
 
     def run(self, case: Case) -> CaseResult:
         """Run the case in this process. Delete the folder of a passed or skipped run, unless `keep_all`."""

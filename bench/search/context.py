@@ -2,7 +2,9 @@
 
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from functools import partial
+from pathlib import Path
 from typing import NamedTuple
 
 from bench.cluster.cluster import Cluster
@@ -14,6 +16,8 @@ from bench.core.evidence import Evidence
 from bench.core.timeline import Overloaded, RoundEnded, RoundsPlanned, StopCause, select
 from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.core.workload import Workload
+from bench.report.brief import early_brief
+from bench.runs.specs import RunSpec
 from faults.unpatched import time
 
 CHECKS = "the checks"
@@ -100,19 +104,26 @@ class SearchContext:
     def round_runner(self, cluster: Cluster, workload: Workload, size: LoadSize) -> RoundRunner:
         return SearchRoundRunner(cluster, workload, size, self)
 
-    def report_slow_start(self, seed: int, why: str) -> None:
-        self.events.append(CaseEvent(seed, f"no round ({why})"))
+    def attach(self, spec: RunSpec) -> RunSpec:
+        """Return a copy of `spec` whose run reports a slow start and each new violation to this search."""
+        seed = spec.manifest.plan.seed
+        return replace(
+            spec,
+            ignored=self.ignored,
+            announce=partial(self._report_if_new, seed),
+            on_slow_start=lambda why: self.events.append(CaseEvent(seed, f"no round ({why})")),
+        )
 
-    def report_if_new(self, seed: int, found: CheckResult, evidence: Evidence) -> bool:
-        """Send a proven violation to the search and return True, unless its signature is known or may be ignored."""
+    def _report_if_new(self, seed: int, folder: Path, evidence: Evidence, found: CheckResult) -> None:
+        """Send a proven violation, and then its explanation, unless its signature is known or may be ignored."""
         name = str(found.signature)
         # The recovery phase may rename an anomaly.
         may_be_ignored = found.anomaly and any(other.startswith(tuple(Anomaly)) for other in self.ignored)
         if name in self.ignored or may_be_ignored or self.has_found(name):
-            return False
+            return
         rounds = tuple(evidence.records(RoundEnded))
         self.events.append(CaseEvent(seed, CHECKS, found.verdict, 0.0, violation=found, rounds=rounds))
-        return True
+        self.events.append(CaseEvent(seed, CHECKS, seconds=0.0, explanation=early_brief(folder, evidence, found)))
 
     def has_found(self, name: str) -> bool:
         return name in self.found or any(event.signature == name for event in self.events[self.position :])

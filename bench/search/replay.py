@@ -13,6 +13,7 @@ from rich.console import Console
 
 from bench.core.case import Case
 from bench.core.verdict import Verdict, Visibility, worst
+from bench.report.brief import early_brief
 from bench.report.console import console, print_lines, write_report
 from bench.report.progress import showing
 from bench.runs import case_file
@@ -129,7 +130,7 @@ class Replay:
         runner = prepare_runner(self._case_options, self._name, self._options.round_file)
         runner = replace(runner, keep_all=self._options.keep_all, diagnose=self._options.diagnose)
         if self._attempts == 1:  # Several attempts run in other processes, and each gets only a line.
-            runner = replace(runner, explain=partial(print_lines, self._out))
+            runner = replace(runner, announce=lambda *proof: print_lines(self._out, early_brief(*proof)))
         if self.kind is ReplayKind.VERIFY:
             self.reproduction = Reproduction(self._case, self._options.ignored)
             yield from self._verify(runner, self.reproduction)

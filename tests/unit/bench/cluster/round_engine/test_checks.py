@@ -47,6 +47,10 @@ def run_stuck(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., 
     return run_in
 
 
+def reported(search: SearchContext) -> list[str]:
+    return [event.signature or event.activity for event in search.events if not event.explanation]
+
+
 def outcomes(run: Run) -> list[StallOutcome | None]:
     return [ended.outcome for ended in run.stored.evidence().records(RecoveryFinished)]
 
@@ -55,7 +59,7 @@ def test_a_new_outage_is_reported_before_its_round_has_ended_and_gets_a_short_re
     run_stuck: Callable[..., tuple[Run, SearchContext]],
 ) -> None:
     run, search = run_stuck()
-    assert [event.signature or event.activity for event in search.events[:3]] == ["longer_log", NAME, "longer_log"]
+    assert reported(search)[:3] == ["longer_log", NAME, "longer_log"]
     assert str(run.decisive.signature) == NAME
     assert outcomes(run) == [StallOutcome.CUT_SHORT]
     assert search.executions()["longer_log"] == (1, 0.0), "the wait for the outage is not the round's time"
@@ -83,7 +87,7 @@ def test_a_panic_is_reported_during_a_long_wait_only_if_its_process_has_ended(pr
     name = f"panic[{process}]"
     run_once(search, tmp_path, name)
     expected = [name, CRASH, name] if process == "ends" else [name, name]
-    assert [event.signature or event.activity for event in search.events[: len(expected)]] == expected
+    assert reported(search)[: len(expected)] == expected
 
 
 def test_a_search_that_is_overdue_awaits_a_round_with_an_uncertain_violation(tmp_path: Path) -> None:
@@ -111,11 +115,12 @@ def test_an_invalid_is_reported_before_the_recovery_of_its_case(tmp_path: Path) 
     search = SearchContext(as_listed)
     case = case_of(FAILING, seeded_bug="ack_on_append")
     run = run_case(case, runs=tmp_path, backend="simulated", visibility=Visibility.BLACK_BOX, search=search)
-    proof, recovery = search.events[-2:]
+    proof, explained, recovery = search.events[-3:]
     assert run.verdict == Verdict.INVALID
     assert proof.verdict == Verdict.INVALID
     assert recovery.activity == "the recovery phase"
     assert proof.signature
+    assert "INVALID" in explained.explanation
 
 
 @pytest.mark.parametrize(("ignored", "is_known"), [((), True), (("lost write after cut",), False)])
