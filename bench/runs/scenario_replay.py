@@ -2,15 +2,12 @@
 
 import os
 import sys
-from collections.abc import Iterator
 from contextlib import nullcontext, redirect_stdout
-from functools import partial
 from pathlib import Path
 
 import pytest
 
 from bench.runs import store
-from bench.runs.reproduction import retry
 from bench.runs.runner import Run
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
@@ -21,18 +18,7 @@ QUIET = ("-qq", "--no-summary", "--capture=no")
 """Options that silence pytest, because `replay` prints its own explanation of the run."""
 
 
-def replay_scenario(
-    file: Path, system: SystemSpec, runs: Path, attempts: int, *, timeout_scale: float | None, keep: bool
-) -> Iterator[Run]:
-    """Run the pytest `file` up to `attempts` times, and yield each run.
-
-    With `keep`, the first failure leaves its cluster running for inspection, and ends the attempts.
-    """
-    run_once = partial(_run_test, file, system, runs.absolute(), timeout_scale=timeout_scale, keep=keep)
-    return retry(run_once, attempts, until=lambda run: keep and run.verdict.exit_status)
-
-
-def _run_test(file: Path, system: SystemSpec, runs: Path, *, timeout_scale: float | None, keep: bool) -> Run:
+def replay_scenario(file: Path, system: SystemSpec, runs: Path, *, timeout_scale: float | None, keep: bool) -> Run:
     """Run the file's test on real processes, and return its run. Raises UserError if it is skipped or cannot start."""
     root = file.parents[1]  # All findings use one file name, so the module's name must include the folder.
     options = [f"--rootdir={root}", f"--confcutdir={root}", f"--cluster-system={system}", f"--cluster-runs={runs}"]

@@ -18,7 +18,7 @@ from bench.report.console import console, print_lines, write_report
 from bench.report.progress import showing
 from bench.runs import case_file
 from bench.runs.folders import runs_folder, runs_path
-from bench.runs.reproduction import REPRODUCTION_ATTEMPTS, SKIP, Reproduction, with_repeat
+from bench.runs.reproduction import REPRODUCTION_ATTEMPTS, SKIP, Reproduction, retry, with_repeat
 from bench.runs.runner import OnFailure, Run, run_case
 from bench.scenarios.known_bugs import BUGS, FINDINGS, THIRD_PARTY_BUGS
 from bench.search.case_options import CaseOptions, find_case
@@ -149,9 +149,11 @@ class Replay:
         assert self._bug is not None
         assert system is not None
         print_lines(console(stderr=True), f"running on {system}")
+        runs = runs_folder().absolute()
         scale = self._case_options.timeout_scale
         keep = self._options.keep
-        return replay_scenario(self._bug.file, system, runs_folder(), self._attempts, timeout_scale=scale, keep=keep)
+        run_once = partial(replay_scenario, self._bug.file, system, runs, timeout_scale=scale, keep=keep)
+        return retry(run_once, self._attempts, until=lambda run: keep and run.verdict.exit_status)
 
     def _simulate(self) -> Run:
         round_file = self._options.round_file
