@@ -59,21 +59,14 @@ class SearchSpace(NamedTuple):
     ) -> SearchSpace:
         """Return a copy with the `known` rounds that --rounds (`names`) and --faults select, as `with_rounds` does."""
         opted_in = [*faults, *CHECKSUM_ROUNDS] if self.system.definition.checksummed_files else faults
-        excluded = [name for name in MODIFIERS if f"-{name}" in names]
-        round_names = [name for name in names if not (name.startswith("-") and name[1:] in excluded)]
-        return self.with_rounds(select_rounds(round_names, known, opted_in), nodes, excluded, round_names)
+        round_names = [name for name in names if not (name.startswith("-") and name[1:] in MODIFIERS)]
+        return self.with_rounds(select_rounds(round_names, known, opted_in), nodes, names)
 
-    def with_rounds(
-        self,
-        rounds: Iterable[Round],
-        nodes: int | None = None,
-        excluded: Collection[str] = (),
-        named: Collection[str] = (),
-    ) -> SearchSpace:
+    def with_rounds(self, rounds: Iterable[Round], nodes: int | None = None, named: Sequence[str] = ()) -> SearchSpace:
         """Return a copy with the `rounds` and modifiers that can run here. Raises UserError if no round can.
 
-        `nodes` fixes the cluster size. The modifiers in `excluded` are left out. A round or a family that the user has
-        `named` runs even if the system config lists it as unsupported.
+        `nodes` fixes the cluster size. `named` has the words of --rounds: a round or a family in it runs even if the
+        system config lists it as unsupported, and a modifier with a minus is left out.
         """
         system = self.system.definition
         without = unsupported_here(self.system)
@@ -103,7 +96,7 @@ class SearchSpace(NamedTuple):
                 name
                 for name, modifier in MODIFIERS.items()
                 if (without | self.left_out).isdisjoint(modifier.needs)
-                and not (name in excluded or system.why_unsupported(name))
+                and not (f"-{name}" in named or system.why_unsupported(name))
             ),
             sizes=tuple(size for size in sizes if fitting(runnable, size)),
             workloads=tuple(workload.name for workload in workloads if workload.checks == default.checks),
