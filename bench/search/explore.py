@@ -7,15 +7,13 @@ from collections.abc import Callable, Collection, Generator, Iterator
 from concurrent.futures import FIRST_COMPLETED, BrokenExecutor, Future, wait
 from contextlib import AbstractContextManager
 from dataclasses import replace
-from functools import cached_property
 
 from bench.checkers.liveness import recovery_deadline_s
 from bench.core.analysis.periods import likely_round
 from bench.core.case import Case, Settings
 from bench.core.verdict import Verdict
-from bench.runs import case_file, round_files
+from bench.runs import case_file
 from bench.runs.manifest import code_digest
-from bench.scenarios.rounds import Round
 from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace
@@ -61,6 +59,7 @@ class Search:
         resume: bool = False,
         ignored: tuple[str, ...] = (),
     ) -> None:
+        self.space = space
         self.runner = runner
         self.keep_going = keep_going
         self._bundle = Bundle.of(space.system)
@@ -89,15 +88,6 @@ class Search:
         """The attempts by their seed and ID."""
         self.replay_commands: dict[str, str] = {}
         """The replay command for each failure signature whose smallest case is saved."""
-
-    @property
-    def space(self) -> SearchSpace:
-        return self.result.space
-
-    @cached_property
-    def known_rounds(self) -> dict[str, Round]:
-        """The built-in rounds and the user's own, chosen or not, by name. Raises as `round_files.load` does."""
-        return round_files.known_rounds(self.runner.round_file)
 
     @property
     def has_stopped(self) -> bool:

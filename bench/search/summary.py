@@ -10,6 +10,7 @@ from bench.core.case import Rounds
 from bench.core.coverage import Coverage, unmet_preconditions
 from bench.core.verdict import CheckResult, Verdict
 from bench.runs import case_file
+from bench.runs.round_files import known_rounds
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from bench.scenarios.rounds.random_faults import overlapping_faults
 from bench.search.case_result import CaseResult
@@ -75,6 +76,7 @@ class SearchSummary:
         self._search = search
         self._space = search.space
         self._result = search.result
+        self._known_rounds = known_rounds(search.runner.round_file)
         self._decided = sum((run.coverage for run in search.totals.runs(decided=True)), Coverage())
         self.coverage = sum((run.coverage for run in search.totals.runs(decided=False)), self._decided)
         """The coverage of all cases of this command, including the cases without a verdict."""
@@ -98,7 +100,7 @@ class SearchSummary:
     def skip_reasons(self) -> dict[str, str]:
         """Return the skipped rounds, faults and checks by reason, as in {"kill, pause": "left out by --faults"}."""
         chosen = {spec.name for spec in self._space.rounds}
-        are_most_chosen = 2 * len(chosen) > len(self._search.known_rounds)
+        are_most_chosen = 2 * len(chosen) > len(self._known_rounds)
         by_reason: dict[str, list[str]] = {}
         for skip in self.skips:
             is_one_of_many = skip.kind == "round" and skip.reason == NOT_CHOSEN and not are_most_chosen
@@ -120,7 +122,7 @@ class SearchSummary:
         met = [planned.name for planned in self.coverage.preconditions_met]
         failures = (*self._search.totals.failed, *self._result.failures.values())
         found = {(_only_round(failure), failure.result.verdict) for failure in failures}
-        for name, known in self._search.known_rounds.items():
+        for name, known in self._known_rounds.items():
             executed = [ended for ended in self.coverage.rounds if ended.round.name == name]
             if not executed:
                 continue
@@ -147,7 +149,7 @@ class SearchSummary:
         settled = self._result.preconditions_met - {overlapping_faults.__name__}
         chosen = faults_of(spec for spec in self._space.rounds if spec.name not in settled)
         misses = self._decided.misses
-        for fault in faults_of(self._search.known_rounds.values()):
+        for fault in faults_of(self._known_rounds.values()):
             if fault in self._result.faults_hit:
                 continue
             if skip := impossible_fault(self._space.system, fault, self._space.left_out):
@@ -163,7 +165,7 @@ class SearchSummary:
         chosen = {spec.name: spec for spec in self._space.rounds}
         missed = unmet_preconditions(self._decided.results)
         largest_size = len(self._space.system.definition.roles) or max(SIZES)
-        for name, known in self._search.known_rounds.items():
+        for name, known in self._known_rounds.items():
             if name in self._result.preconditions_met:
                 continue
             if name in missed:
