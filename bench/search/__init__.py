@@ -7,7 +7,7 @@
   `progress` tracks running and finished cases, and keeps the violations of cases that never return a result.
   `summary` reports what a search tested and skipped, and `changes` ranks the ways to test more.
   `settings_probe` measures for `doctor` whether the system's settings suit a search.
-* `pool` and `dask_cluster` start the workers, and `capacity` chooses their number. `remote` runs cases elsewhere.
+* `pool` and `dask_cluster` start the workers, and `capacity` chooses their number.
 * `case_options` applies the user's options to a stored case.
 * `replay` reruns a failed case. `shrink` generates smaller cases, and `shrinker` limits the time and saves the best.
 """

@@ -18,11 +18,10 @@ from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace
 from bench.search.context import CaseEvent, SearchContext
-from bench.search.dask_cluster import dask_workers, why_incompatible
+from bench.search.dask_cluster import RemoteRunner, dask_workers, receive, why_incompatible
 from bench.search.order import Order
 from bench.search.pool import POLL_S, WorkerPool
 from bench.search.progress import CaseAttempt, RoundProgress, Totals
-from bench.search.remote import RemoteRunner, receive
 from bench.search.search_result import SearchResult, read
 from bench.search.seeds import Ranges, count, difference, ranges_of, union
 from bench.search.shrink import size

@@ -63,7 +63,7 @@ def declared_for(file: Path) -> set[str]:
             more = extras.get(system.partition("_")[0], ())
         case ["findings", "shared", name] | ["findings", name, _]:
             more = extras.get(name.partition("_")[0], ())
-        case ["bench", "search", "dask_cluster.py" | "remote.py"]:
+        case ["bench", "search", "dask_cluster.py"]:
             more = extras["dask"]
         case ["tools", "wheel.py"]:
             more = PYPROJECT["build-system"]["requires"]
