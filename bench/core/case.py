@@ -346,9 +346,9 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
         """
         return tuple(dict.fromkeys(step.name for step in self.body.entries if isinstance(step, Spawn)))
 
-    def on(self, system: str | None) -> Case:
-        """Return a copy of the case that runs on `system`, such as "etcd". None keeps the current system."""
-        return self if system is None else msgspec.structs.replace(self, system=system)
+    def on(self, system: str) -> Case:
+        """Return a copy of the case that runs on `system`, such as "etcd"."""
+        return msgspec.structs.replace(self, system=system)
 
     def with_body(self, **changes: Any) -> Case:
         """Return a copy with other values in these fields of the body. Raises UserError if they are inconsistent."""

@@ -10,6 +10,7 @@ from bench.core.case import Case
 from bench.core.steps import SetVersion, Steps
 from bench.core.verdict import Visibility
 from bench.runs import interactive, store
+from bench.runs.folders import runs_path
 from bench.runs.manifest import RunKind
 from bench.scenarios.known_bugs import BUGS
 from bench.systems.spec import SystemSpec
@@ -67,8 +68,8 @@ def read(file: Path) -> Case:
     return case
 
 
-def find(source: str, system: SystemSpec | None, runs: Path) -> tuple[Case, str, Visibility]:
-    """Load the case of `source`, a file or a run's ID under `runs`, as `load` does.
+def find(source: str, system: SystemSpec | None) -> tuple[Case, str, Visibility]:
+    """Load the case of `source`, a file or a run's ID, as `load` does.
 
     Returns the case, the name for its runs, and the visibility for its checks. Raises UserError if there is no such
     case, or if only the fuzzer can check it.
@@ -76,7 +77,7 @@ def find(source: str, system: SystemSpec | None, runs: Path) -> tuple[Case, str,
     if source.endswith(".json") or Path(source).is_file():
         file = Path(source)
     else:
-        run = store.find(runs, source)
+        run = store.find(runs_path(), source)
         file = run.folder / store.CASE
         if not file.exists():
             if run.manifest.kind is not RunKind.UP:
@@ -95,9 +96,9 @@ def find(source: str, system: SystemSpec | None, runs: Path) -> tuple[Case, str,
     return case, manifest.name, manifest.visibility
 
 
-def live_run_of(source: str, runs: Path) -> store.StoredRun | None:
+def live_run_of(source: str) -> store.StoredRun | None:
     """Return the stored run that `source` (an ID, or a file in the run) names. None if unfinished or simulated."""
-    folder = Path(source).parent if Path(source).is_file() else store.find(runs, source).folder
+    folder = Path(source).parent if Path(source).is_file() else store.find(runs_path(), source).folder
     run = store.read(folder) if (folder / store.VERDICT).exists() else None
     return run if run and run.manifest.backend == "live" else None
 

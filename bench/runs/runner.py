@@ -138,7 +138,6 @@ def run_case(
 class Run:
     """The result of a run. The evidence is in `folder`."""
 
-    name: str
     folder: Path
     results: tuple[CheckResult, ...]
     seconds: float
@@ -156,7 +155,7 @@ class Run:
             raise UserError(f"{stored.id} has no result; check it with: {PROGRAM} check {stored.id}")
         manifest = stored.manifest
         coverage = coverage_of(stored.evidence())
-        return cls(manifest.name, stored.folder, results.all, manifest.seconds or 0.0, manifest.digest, coverage)
+        return cls(stored.folder, results.all, manifest.seconds or 0.0, manifest.digest, coverage)
 
     @property
     def verdict(self) -> Verdict:
@@ -469,7 +468,7 @@ class Session:
         recording.finish(results, digest)
         self.results = results.all
         seconds = recording.manifest.seconds or 0.0
-        self.run = Run(recording.manifest.name, recording.folder, results.all, seconds, digest, coverage, missed)
+        self.run = Run(recording.folder, results.all, seconds, digest, coverage, missed)
 
     def _check(self, evidence: Evidence) -> CheckResults:
         outcomes = [with_notes(outcome, evidence) for outcome in self._final_outcomes(evidence)]

@@ -6,7 +6,6 @@ from typing import NamedTuple
 from bench.core.case import Case, Rounds
 from bench.core.verdict import Visibility
 from bench.runs import case_file
-from bench.runs.folders import runs_path
 from bench.runs.reproduction import without_rate
 from bench.scenarios.known_bugs import FINDINGS
 from bench.systems.spec import SystemSpec
@@ -32,7 +31,7 @@ def find_case(source: str, options: CaseOptions, round_file: str | None) -> tupl
     page = FINDINGS / source / "README.md"
     if page.exists() and not Path(source).exists():
         raise UserError(f"the finding {source} has no case to replay; to reproduce it, follow {page}")
-    case, name, visibility = case_file.find(source, options.system, runs_path())
+    case, name, visibility = case_file.find(source, options.system)
     if round_file and not (isinstance(case.body, Rounds) and round_file.endswith(".py")):
         raise UserError("--rounds cannot choose the rounds of a case; pass only the FILE.py that defines them, if any")
     is_other_disk = options.disk not in (None, case.settings.disk or "ext4")

@@ -17,7 +17,7 @@ from bench.report.brief import early_brief
 from bench.report.console import console, print_lines, write_report
 from bench.report.progress import showing
 from bench.runs import case_file
-from bench.runs.folders import runs_folder, runs_path
+from bench.runs.folders import runs_folder
 from bench.runs.reproduction import REPRODUCTION_ATTEMPTS, SKIP, Reproduction, retry, with_repeat
 from bench.runs.runner import OnFailure, Run, run_case
 from bench.scenarios.known_bugs import BUGS, FINDINGS, THIRD_PARTY_BUGS
@@ -234,7 +234,7 @@ def _earlier_violation(case: Case, source: str) -> Verdict | None:
     """Return the verdict of the violation stored in the case, or else found by the live run `source`, or None."""
     if case.violation:
         return Verdict(case.violation.verdict)
-    run = case_file.live_run_of(source, runs_path())
+    run = case_file.live_run_of(source)
     verdict = run.manifest.verdict if run else None
     return verdict if verdict and verdict.is_violation else None
 

@@ -15,7 +15,6 @@ from bench.report import terminal
 from bench.report.console import print_lines, write_report
 from bench.report.progress import showing
 from bench.runs import case_file, store
-from bench.runs.folders import runs_path
 from bench.runs.reproduction import find_in, with_rate
 from bench.runs.runner import Run
 from bench.search.case_result import CaseResult
@@ -45,7 +44,7 @@ def failure_to_shrink(out: Console, runner: CaseRunner, case: Case, source: str)
     Raises UserError if the violation does not reproduce.
     """
     kept = case.violation
-    stored = case_file.live_run_of(source, runs_path())
+    stored = case_file.live_run_of(source)
     earlier = CaseResult.of(case, Run.of_stored(stored)) if stored and stored.case() == case else None
     if earlier and (failed := earlier.find_recurrence(kept)):
         return failed

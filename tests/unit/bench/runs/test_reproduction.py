@@ -36,7 +36,7 @@ def run(*results: CheckResult, missed: str = "", is_seen: bool = True, passes: i
     observations = (("a node lags", is_seen),)
     rounds = tuple(RoundEnded(at_s + 1, at_s, PlannedRound("r"), missed, (), observations) for at_s in range(passes))
     coverage = Coverage(rounds=rounds, results=tuple(map(RoundResult, rounds)))
-    return Run("attempt", Path(), (CheckResult("outcome", Verdict.VALID, ""), *results), 0, None, coverage)
+    return Run(Path(), (CheckResult("outcome", Verdict.VALID, ""), *results), 0, None, coverage)
 
 
 def replayed(runs: Iterable[Run], kept: StoredViolation = KEPT, *ignored: str) -> Reproduction:

@@ -50,7 +50,7 @@ def scripted(fails: Fails, folder: Path) -> CaseRunner:
                 if isinstance(planned, PlannedRound)
             )
             results = (OTHER_BUG, LOST_WRITE) if fails(case) else (OTHER_BUG,)
-            return Run("attempt", folder, results, 0, None, coverage=Coverage(rounds=executed))
+            return Run(folder, results, 0, None, coverage=Coverage(rounds=executed))
 
     return Scripted()
 
@@ -167,16 +167,16 @@ STUCK = check_result(Verdict.OUTAGE, "no writes", "", "pause", "cut")
     ],
 )
 def test_shrinking_keeps_to_its_finding(found: CheckResult, shrunk: CheckResult, repeats: bool) -> None:
-    result = CaseResult.of(CASE, Run("attempt", Path(), (shrunk,), 0, None))
+    result = CaseResult.of(CASE, Run(Path(), (shrunk,), 0, None))
     assert bool(result.find_recurrence(CaseResult(CASE, found).wanted)) == repeats
 
 
 def test_shrinking_prefers_the_name_of_its_finding_and_never_turns_to_one_that_is_ignored() -> None:
     known = check_result(Verdict.INVALID, Anomaly.LOST_WRITE, "", "kill")
-    both = CaseResult.of(CASE, Run("attempt", Path(), (known, LOST), 0, None))
+    both = CaseResult.of(CASE, Run(Path(), (known, LOST), 0, None))
     repeat = both.find_recurrence(CaseResult(CASE, LOST).wanted)
     assert repeat is not None
     assert repeat.signature == "lost write after power_loss"
 
     (_, new) = both.with_ignored(["lost write after kill"]).by_signature()
-    assert CaseResult.of(CASE, Run("attempt", Path(), (known,), 0, None)).find_recurrence(new.wanted) is None
+    assert CaseResult.of(CASE, Run(Path(), (known,), 0, None)).find_recurrence(new.wanted) is None

@@ -63,7 +63,7 @@ def run_once(search: Search, cases: list[list[CheckResult] | None], coverage: Co
     def submit(_: object, code: str, seed: int, *arguments: object) -> Future[CaseResult]:
         future = Future[CaseResult]()
         if results := cases[seed]:
-            run = Run("case", search.runner.runs / str(seed), tuple(results), 1, None, coverage)
+            run = Run(search.runner.runs / str(seed), tuple(results), 1, None, coverage)
             future.set_result(CaseResult.of(search.space.case_of(seed), run))
         return future
 
@@ -247,7 +247,7 @@ class FourRounds(CaseRunner):
         for planned in islice(self.search.order(case.body, 0, lambda: True, self.search.executions), 4):
             self.search.events.append(CaseEvent(case.seed, planned.name))
             executed.append(RoundEnded(3, 0, planned))
-        return CaseResult.of(case, Run("case", self.runs, (PASSED,), 1, None, Coverage(rounds=tuple(executed))))
+        return CaseResult.of(case, Run(self.runs, (PASSED,), 1, None, Coverage(rounds=tuple(executed))))
 
 
 def test_a_resumed_search_goes_on_with_other_rounds(tmp_path: Path) -> None:
@@ -282,7 +282,7 @@ class FirstRoundFails(CaseRunner):
         self.search.events.append(CaseEvent(case.seed, planned.name))
         self.search.events.append(CaseEvent(case.seed, planned.name, seconds=4))
         coverage = Coverage(rounds=(RoundEnded(4, 0, planned, points=self.points),))
-        return CaseResult.of(case, Run("case", self.runs, (result,), 4, None, coverage))
+        return CaseResult.of(case, Run(self.runs, (result,), 4, None, coverage))
 
 
 class OneCrashPointFails(FirstRoundFails):
