@@ -165,8 +165,8 @@ def spec_of(
     wanted = checking.checks_of_run(own_checks, Visibility.TRACES, workload)
     dropped = [checking.name_of(check) for check in wanted if check not in spec.checks]
     skipped = tuple(CheckResult(name, Verdict.SKIPPED, str(definition.why_unsupported("traces"))) for name in dropped)
-    spec = replace(spec, start="ready" if required.start else "deferred", precondition=required.precondition)
-    return replace(spec, needs=required.needs, skipped=skipped, limit_s=LIMIT_S * settings.wait_factor)
+    spec = replace(spec, start="ready" if required.start else "deferred")
+    return replace(spec, needs=required.needs, skipped=skipped, precondition=required.precondition)
 
 
 def _new_spec(
@@ -188,7 +188,8 @@ def _new_spec(
         guarantees=dict(definition.guarantees),
         expected=definition.expected,
     )
-    return RunSpec(manifest=manifest, checks=checks, workload=workload)
+    limit_s = LIMIT_S * manifest.plan.settings.wait_factor
+    return RunSpec(manifest=manifest, checks=checks, workload=workload, limit_s=limit_s)
 
 
 # Cases
@@ -224,9 +225,8 @@ def prepare_case(
     definition = system.definition
     # A case keeps the timeout scale with which it was found, even if that is 1.
     timeout_scale = case.settings.timeout_scale
-    case = msgspec.structs.replace(
-        case, settings=definition.effective_settings(case.settings, timeout_scale=timeout_scale)
-    )
+    settings = definition.effective_settings(case.settings, timeout_scale=timeout_scale)
+    case = msgspec.structs.replace(case, settings=settings)
     skipped: list[CheckResult] = []
     if isinstance(case.body, Schedule):
         case, skipped = _without_unmet_needs(case, system, backend)
@@ -242,19 +242,19 @@ def prepare_case(
         timeout_scale=None if timeout_scale == (definition.timeout_scale or 1) else timeout_scale,
     )
     spec = _new_spec(manifest, definition, [some_fault_hit], workload)
-    limit_s = LIMIT_S * case.settings.wait_factor
-    spec = replace(spec, case=case, skipped=tuple(skipped), limit_s=limit_s, diagnose=diagnose)
+    spec = replace(spec, case=case, skipped=tuple(skipped), diagnose=diagnose)
     spec = replace(spec, precondition=case.violation.precondition if case.violation else precondition)
     match case.body:
         case Rounds() as body:
-            test = partial(_run_rounds, body=body, workload=workload, known=known, search=search)
             has_data = not definition.why_unsupported("workload")
-            return _for_rounds(spec, body, workload.needs if has_data else (), known), test
-        case Steps() as body:
-            limit_s += sum(step.seconds for step in body.steps if isinstance(step, Wait))
-            return replace(spec, needs=body.needs, limit_s=limit_s), partial(run_steps, all_steps=body.steps)
-        case Schedule() as body:
-            return _for_schedule(spec, body, workload), lambda cluster: Nemesis(cluster, case).run()
+            spec = _for_rounds(spec, body, workload.needs if has_data else (), known)
+            make_runner = search.round_runner if search else RoundRunner
+            return spec, lambda cluster: make_runner(cluster, workload, body.load).run_case(body, known)
+        case Steps(steps=steps, needs=needs):
+            limit_s = spec.limit_s + sum(step.seconds for step in steps if isinstance(step, Wait))
+            return replace(spec, needs=needs, limit_s=limit_s), partial(run_steps, all_steps=steps)
+        case Schedule() as schedule:
+            return _for_schedule(spec, schedule, workload), lambda cluster: Nemesis(cluster, case).run()
 
 
 def _for_rounds(spec: RunSpec, body: Rounds, of_load: Sequence[str], known: Mapping[str, Round]) -> RunSpec:
@@ -314,11 +314,3 @@ def _without_unmet_needs(case: Case, system: SystemSpec, backend: str) -> tuple[
 def _skipped_faults(schedule: Schedule, need: str, reason: str) -> CheckResult:
     faults = [f"left out: {fault}" for fault in schedule.faults if need in fault.all_needs]
     return CheckResult(f"without {need}", Verdict.SKIPPED, reason, details=tuple(faults), rule=LEFT_OUT)
-
-
-def _run_rounds(
-    cluster: Cluster, body: Rounds, workload: Workload, known: Mapping[str, Round], search: SearchHooks | None
-) -> None:
-    make_runner = search.round_runner if search else RoundRunner
-    runner = make_runner(cluster, workload, body.load)
-    runner.run_case(body, known)
