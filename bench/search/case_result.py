@@ -58,6 +58,10 @@ class CaseResult:
         return self.run
 
     @property
+    def coverage(self) -> Coverage:
+        return self.run.coverage if self.run else Coverage()
+
+    @property
     def violation(self) -> CheckResult | None:
         return self.result if self.result.verdict.is_violation else None
 
@@ -91,10 +95,8 @@ class CaseResult:
 
     def with_only(self, violation: CheckResult) -> CaseResult:
         """Return a copy with only this violation, which is also stored in its case."""
-        case = self.case
-        if self.run:
-            case = case.with_violation(stored_violation(violation, self.run.coverage, self.ignored))
-        return replace(self, case=case, result=violation, other_violations=())
+        only = replace(self, result=violation, other_violations=())
+        return replace(only, case=self.case.with_violation(only.wanted)) if self.run else only
 
     def find_recurrence(self, wanted: StoredViolation | None) -> CaseResult | None:
         """Return a copy with only the wanted violation, or None if the run did not reproduce it.
@@ -109,4 +111,4 @@ class CaseResult:
     @property
     def wanted(self) -> StoredViolation:
         """This result's violation in the form that a case stores, and that a replay must reproduce."""
-        return stored_violation(self.result, self.run.coverage if self.run else Coverage(), self.ignored)
+        return stored_violation(self.result, self.coverage, self.ignored)

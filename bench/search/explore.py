@@ -175,8 +175,7 @@ class Search:
 
         The penalty is divided by the round's number of crash points, because the next run tries another point.
         """
-        rounds = result.run.coverage.rounds if result.run else ()
-        likely = (likely_round(failure.result, rounds) for failure in result.by_signature())
+        likely = (likely_round(failure.result, result.coverage.rounds) for failure in result.by_signature())
         points = {ended.round.name: len(ended.points) or 1 for ended in likely if ended}
         charges_s = {spec.family: PENALTY_S / points[spec.name] for spec in self.space.rounds if spec.name in points}
         return [

@@ -178,16 +178,14 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
             return
         for failure in result.by_signature():
             self._add_failure(failure.signature, failure, seed)
-        if result.run:
-            coverage = result.run.coverage
-            self.faults_hit |= set(coverage.hit)
-            self.preconditions_met |= {planned.name for planned in coverage.preconditions_met}
-            for ended in coverage.rounds:
-                executions, seconds = self.rounds_run.get(ended.round.name, (0, 0.0))
-                self.rounds_run[ended.round.name] = (executions + 1, seconds + ended.at_s - ended.since_s)
-                if ended.round.modifier:
-                    executions, _ = self.rounds_run.get(ended.round.pair, (0, 0.0))
-                    self.rounds_run[ended.round.pair] = (executions + 1, 0.0)
+        self.faults_hit |= set(result.coverage.hit)
+        self.preconditions_met |= {planned.name for planned in result.coverage.preconditions_met}
+        for ended in result.coverage.rounds:
+            executions, seconds = self.rounds_run.get(ended.round.name, (0, 0.0))
+            self.rounds_run[ended.round.name] = (executions + 1, seconds + ended.at_s - ended.since_s)
+            if ended.round.modifier:
+                executions, _ = self.rounds_run.get(ended.round.pair, (0, 0.0))
+                self.rounds_run[ended.round.pair] = (executions + 1, 0.0)
         self.done = union(self.done, seed)  # Last, so that Ctrl-C cannot leave a seed done without its violation.
         self.unknown = difference(self.unknown, self.done)
 

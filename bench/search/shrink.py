@@ -127,8 +127,8 @@ def _is_sound(repeat: CaseResult, found: CaseResult) -> bool:
     if repeat.result.verdict is not Verdict.INVALID:
         return not _was_overloaded(repeat) or _was_overloaded(found)
     if isinstance(repeat.case.body, Rounds):
-        missed_before = {ended.round.name for ended in found.finished_run.coverage.rounds if ended.missed}
-        executed = repeat.finished_run.coverage.rounds
+        missed_before = {ended.round.name for ended in found.coverage.rounds if ended.missed}
+        executed = repeat.coverage.rounds
         return any(
             ended.missed in ("", STOPPED_AT_VIOLATION) or ended.round.name in missed_before for ended in executed
         )
@@ -182,7 +182,7 @@ def _default_settings(settings: Settings) -> Settings:
 
 def _fewer_rounds(failed: CaseResult, case: Case) -> Iterator[Case]:
     """Yield cases with a subset of the rounds, starting with the round that most likely caused the violation."""
-    executed = failed.finished_run.coverage.rounds
+    executed = failed.coverage.rounds
     rounds = tuple(case.body.entries)
     likely = likely_round(failed.result, executed)
     place = executed.index(likely) % len(rounds) if likely else 0

@@ -225,9 +225,7 @@ def _bugs_by_round() -> dict[str, list[str]]:
 
 def detection_phase(failure: CaseResult) -> str:
     """Return the round in which the violation was detected, "the recovery phase", or "" if that is unknown."""
-    if failure.run is None:
-        return ""
-    rounds = failure.run.coverage.rounds
+    rounds = failure.coverage.rounds
     if appeared_in_recovery(failure.result, rounds):
         return "the recovery phase"
     ended = round_of(failure.result, rounds)
@@ -236,9 +234,7 @@ def detection_phase(failure: CaseResult) -> str:
 
 def _only_round(failure: CaseResult) -> str:
     """Return the name of the only round that the failed run executed, or "" if there was not exactly one."""
-    if failure.run is None:
-        return ""
-    names = {ended.round.name for ended in failure.run.coverage.rounds}
+    names = {ended.round.name for ended in failure.coverage.rounds}
     return names.pop() if len(names) == 1 else ""
 
 
