@@ -1,7 +1,7 @@
 """The table of what a system config enables."""
 
 from bench.core.capabilities import CAPABILITIES
-from bench.systems.config.capabilities import NEEDED_ACTIONS, NEEDED_KEYS, NEEDS_ONE_SHARD, ruled_out
+from bench.systems.config.definition import NEEDED_ACTIONS, NEEDED_KEYS, NEEDS_ONE_SHARD, ruled_out
 from bench.systems.config.schema import GUARANTEES, Role, SystemConfig
 from bench.workloads import FUNCTIONS
 
