@@ -352,7 +352,7 @@ class Session:
             self._confirm_success()
 
     def end_test(self, error: BaseException | None = None) -> CheckResult:
-        """Record and return the outcome of a test that ran outside `execute`. `error` is its exception, if any."""
+        """Record and return the outcome of a test that the caller ran, given its `error`. The checkers run later."""
         self._is_recovery_due = True
         if error is not None:
             return self._add_error(error, Phase.TEST)

@@ -65,7 +65,7 @@ class PendingChange:
 class Journal:
     """A model of ext4's journal: the metadata changes that a power loss can still undo.
 
-    `track` returns the tracked file at a path, and `write_back` marks a file's content as durable.
+    It takes two callbacks: `track` returns a path's `TrackedFile`, and `write_back` marks its content as durable.
     """
 
     def __init__(self, track: Callable[[Path], TrackedFile], write_back: Callable[[TrackedFile], None]) -> None:

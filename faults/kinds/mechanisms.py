@@ -55,7 +55,7 @@ class RunningProgram(Protocol):
         """Return why the jump of the program's wall clock does not reach its processes, or "" if it does."""
 
     def accept_exit(self) -> None:
-        """Mark the program's exits so far as expected, so that `check` does not raise for them."""
+        """Keep `check` from raising for an application that has already exited on its own. No effect on a node."""
 
     def check(self) -> None:
         """Raise an error, once, if the program has exited on its own with a non-zero status."""

@@ -60,7 +60,7 @@ def _message_middleware(driver: Driver, hosts: frozenset[str], fallback: WSGIApp
 
 
 def _check_membership(driver: Driver, envelope: wire.Envelope) -> None:
-    """Reject, with a reason, envelopes that `node.server` would drop."""
+    """Raise ApiError if the messages come from outside the cluster (403), or were sent to the wrong node (421)."""
     status = driver.status
     if not admits(status.configuration, status.cluster_id, envelope.sender, envelope.cluster_id):
         raise ApiError(

@@ -1,4 +1,4 @@
-"""A complete simulation: nodes, network, clients and observer."""
+"""A complete simulation: nodes, network, clients, and an `Observer` whose hooks are called on every event."""
 
 from collections.abc import Callable, Iterable
 

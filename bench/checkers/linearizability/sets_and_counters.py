@@ -57,7 +57,7 @@ def check_in_one_pass(calls: Sequence[Call], model: Model) -> LinearizabilityRes
 
 
 def _covered_adds(adds: Sequence[Call], reads: Sequence[Call]) -> list[Call]:
-    """Return the additions to a set whose element some read returned. The largest read has all such elements."""
+    """Return the adds that were read back, to report coverage. In a valid history, the largest read has them all."""
     largest = max((read.response or () for read in reads), key=len, default=())
     elements = frozenset(largest)
     return [add for add in adds if add.value in elements]

@@ -1,4 +1,4 @@
-"""The probes of a new cluster. Each makes one attempt, and returns the problem or "".
+"""Readiness checks of a new cluster, such as a test write. Each makes one attempt, and returns the problem or "".
 
 Without them, a mistake in the system config would look like an outage or a loss of data.
 """

@@ -118,7 +118,7 @@ def _read_bytes(source: io.BytesIO) -> bytes:
 
 
 def _complete_refusal(complete: Complete, outcome: Outcome) -> None:
-    """Pass an ephemeral create's outcome to `complete` only if it failed. A created znode can vanish at any time."""
+    """Record an ephemeral create's outcome only if it failed. A success stays unknown, as the znode can vanish."""
     if outcome is Outcome.FAILED:
         complete(outcome)
 
