@@ -22,7 +22,7 @@ GROUPS = {
         "up": ("up", "Start a cluster."),
         "status": ("status", "Show nodes and faulty links, or open the live page."),
         "logs": ("logs", "Print the nodes' logs."),
-        "stacks": ("stacks", "Show where the nodes are stuck."),
+        "stacks": ("status", "Show where the nodes are stuck."),
         "down": ("down", "Stop a cluster."),
         "init": ("init", "Write a system config and a first test."),
         "doctor": ("doctor.command", "Check what this machine can run, or try a system config."),

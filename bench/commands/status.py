@@ -1,6 +1,7 @@
-"""The `status` command."""
+"""The `status` and `stacks` commands."""
 
 import json
+import sys
 
 import click
 
@@ -55,3 +56,21 @@ def _list_clusters() -> None:
     width = max(len(name) for name, _, _ in rows)
     for name, pid, folder in rows:
         click.echo(f"{name:{width}}  {pid:7}  {folder}")
+
+
+@cluster_command("stacks leader")
+@click.argument("node", required=False)
+def stacks_command(node: str | None, name: str) -> None:
+    """Show the thread stacks of all nodes, or of NODE.
+
+    Threads that a healthy node also has are left out. The nodes keep running.
+    """
+    result = send_command(name, "stacks", node=node)
+    click.echo("threads that a healthy node does not have:")
+    for line in result["lines"]:
+        click.echo(f"  {line}")
+    for file in result["files"]:
+        click.echo(f"all threads: {file}")
+    for command in result["attach"]:
+        click.echo(f"attach: {command}")
+    sys.exit(0 if result["files"] else 2)
