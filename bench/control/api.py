@@ -109,8 +109,17 @@ def control_app(token: str, commands: Mapping[str, CommandHandler], *blueprints:
 
     @app.before_request
     def authorize() -> None:
-        if request.blueprint != PAGE:
-            _authorize(token, keys)
+        """Raise 403 for another origin, and 401 without the token. At `TOKEN_PATH`, one of `keys` works too, once."""
+        if request.blueprint == PAGE:
+            return
+        offered = request.headers.get("Authorization", "").removeprefix("Bearer ")
+        if offered in keys and request.path == TOKEN_PATH:
+            keys.remove(offered)
+        elif not hmac.compare_digest(offered.encode(), token.encode()):
+            raise Unauthorized("the token is wrong")
+        origin = request.headers.get("Origin")
+        if origin not in (None, f"http://{request.host}"):
+            raise Forbidden(f"requests from origin {origin} are not allowed; see: {PROGRAM} status --open")
 
     @app.post("/key")
     def new_key() -> Response:
@@ -132,18 +141,6 @@ def control_app(token: str, commands: Mapping[str, CommandHandler], *blueprints:
 
     app.register_error_handler(HTTPException, _error_response)
     return app
-
-
-def _authorize(token: str, keys: set[str]) -> None:
-    """Raise 403 for another origin, and 401 without the token. At `TOKEN_PATH`, one of `keys` works too, once."""
-    offered = request.headers.get("Authorization", "").removeprefix("Bearer ")
-    if offered in keys and request.path == TOKEN_PATH:
-        keys.remove(offered)
-    elif not hmac.compare_digest(offered.encode(), token.encode()):
-        raise Unauthorized("the token is wrong")
-    origin = request.headers.get("Origin")
-    if origin not in (None, f"http://{request.host}"):
-        raise Forbidden(f"requests from origin {origin} are not allowed; see: {PROGRAM} status --open")
 
 
 def _command_response(decoder: msgspec.json.Decoder[Any], perform: Callable[[Any], object]) -> Response:
