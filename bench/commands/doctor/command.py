@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 import click
 from rich.markup import escape
-from rich.table import Table
+from rich.table import Column, Table
 
 from bench import PROGRAM
 from bench.backends.live.monitoring.prometheus import find_prometheus
@@ -54,9 +54,8 @@ def doctor_command(system: SystemSpec | None, no_start: bool, timeout_scale: flo
         required = [row for row in required if not row.ok]
         optional = [row for row in optional if not row.ok and row.item != PROMETHEUS]
 
-    table = Table(box=None, pad_edge=False)
-    for heading in ("item", "", "detail"):
-        table.add_column(heading, overflow="fold")
+    columns = (Column(heading, overflow="fold") for heading in ("item", "", "detail"))
+    table = Table(*columns, box=None, pad_edge=False)
     for row in required:
         table.add_row(*_cells(row, missing_colour="red"))
     for row in optional:
