@@ -155,7 +155,12 @@ def _run(search: Search, options: ExploreOptions) -> None:
         shrink_failures(out, search, 0 if options.no_shrink else began_s + limit_s - ended_s)
     finally:
         report = SearchReport(search, (ended_s or time.monotonic()) - began_s)
-        _print_result(out, report, options)
+        page = report.write_page()
+        print_lines(out, report.text(page, verbose=options.verbose))
+        if options.verbose:
+            print_lines(out, report.overview_text())
+        if options.wants_json:
+            click.echo(json.dumps(report.as_json(page)))
         if ended_s is None and search.result.done:
             with suppress(OSError):  # After SIGHUP there may be no terminal to write to.
                 _print_progress("to continue this search, run the same command with --resume")
@@ -224,15 +229,6 @@ def _report_hint(search: Search, signature: str) -> str:
     run = search.result.failures[signature].finished_run
     label = f"report of {signature}" if search.proven else "report"
     return f"{label}: {terminal.relative_path(run.stored.report)}\n{as_test_hint(search.result.failures[signature])}"
-
-
-def _print_result(out: Console, report: SearchReport, options: ExploreOptions) -> None:
-    page = report.write_page()
-    print_lines(out, report.text(page, verbose=options.verbose))
-    if options.verbose:
-        print_lines(out, report.overview_text())
-    if options.wants_json:
-        click.echo(json.dumps(report.as_json(page)))
 
 
 def _junit_cases(search: Search) -> Iterator[JunitCase]:
