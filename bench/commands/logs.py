@@ -40,7 +40,10 @@ def logs_command(follow: bool, calls: bool, run_name: str | None, node: str | No
         refuse("is for a running cluster; leave it out", "-f", "--name")
         run = store.find(runs_path(), run_name)
     else:
-        run = _running(name)
+        try:
+            run = store.read(Path(find(name).folder))
+        except UserError as error:
+            raise UserError(f"{error}; for a finished run, use: {PROGRAM} logs --run last") from error
         node = node and send_command(name, "resolve", node=node)["node"]
     evidence = run.evidence()
     if node:
@@ -53,13 +56,6 @@ def logs_command(follow: bool, calls: bool, run_name: str | None, node: str | No
             time.sleep(POLL_S)
             for _, line in _logged(log.readlines(), node):
                 click.echo(printable(line))
-
-
-def _running(name: str) -> store.StoredRun:
-    try:
-        return store.read(Path(find(name).folder))
-    except UserError as error:
-        raise UserError(f"{error}; for a finished run, use: {PROGRAM} logs --run last") from error
 
 
 def _logged(log: Iterable[str], node: str | None) -> Iterator[TimedLine]:
