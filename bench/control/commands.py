@@ -452,11 +452,9 @@ class Commands:
         return heals
 
     def _links_stranded_forever(self) -> set[Target]:
-        links: set[Target] = set()
-        for injection in self._cluster.injector.active():
-            if isinstance(injection.fault, Strand) and injection.fault.forever:
-                links.update(injection.targets)
-        return links
+        active = self._cluster.injector.active()
+        strands = [injection for injection in active if isinstance(injection.fault, Strand) and injection.fault.forever]
+        return {link for injection in strands for link in injection.targets}
 
     def down(self, by: str = "a control API client") -> dict[str, Any]:
         """Request shutdown on behalf of the caller named `by`. Return the nodes and applications that will stop."""
