@@ -85,7 +85,11 @@ def with_cache(
 def page_blueprint() -> Blueprint:
     """Return the static routes, which need no token."""
     blueprint = Blueprint(PAGE, __name__, static_folder="static", template_folder="templates")
-    blueprint.after_request(_add_security_headers)
+
+    @blueprint.after_request
+    def add_security_headers(response: Response) -> Response:
+        response.headers.update(SECURITY_HEADERS)
+        return response
 
     @blueprint.get("/")
     def show() -> str:
@@ -96,11 +100,6 @@ def page_blueprint() -> Blueprint:
         return send_from_directory(REPORT_STATIC, name)
 
     return blueprint
-
-
-def _add_security_headers(response: Response) -> Response:
-    response.headers.update(SECURITY_HEADERS)
-    return response
 
 
 def cluster_blueprint(cluster: LiveCluster, commands: Commands) -> Blueprint:
