@@ -292,23 +292,19 @@ class LiveProcesses(Processes):
         if signalled is None:
             return
         match command_of_signal(node, signalled.signal):
-            case Inject(Kill() | Shutdown() as stop):  # The node records the signal with its exit.
-                self.injector.adopt(stop, signalled.at_s)
-                self._heal_if_supervised(node, type(stop))
-            case Inject(Pause() as pause):
-                self._timeline.record(signalled)
-                self.injector.adopt(pause, signalled.at_s)
-                self._heal_if_supervised(node, Pause)
+            case Inject(Kill() | Shutdown() | Pause() as adopted):
+                if isinstance(adopted, Pause):  # Otherwise, the node records the signal with its exit.
+                    self._timeline.record(signalled)
+                self.injector.adopt(adopted, signalled.at_s)
+                # Rounds and recovery phases expect that only their own faults are active.
+                if self._on_crash == "restart":
+                    self.injector.heal([node], lambda fault: isinstance(fault, type(adopted)))
             case _:
                 if not any(isinstance(injection.fault, Pause) for injection in self.injector.active(node)):
                     return  # The recovery phase has paused it, and ends that by itself.
                 self._timeline.record(signalled)
                 self.injector.heal([node], lambda fault: isinstance(fault, Pause))
         self._unannounced.append(signalled)
-
-    def _heal_if_supervised(self, node: str, kind: type[Kill | Shutdown | Pause]) -> None:
-        if self._on_crash == "restart":  # Rounds and recovery phases expect that only their own faults are active.
-            self.injector.heal([node], lambda fault: isinstance(fault, kind))
 
     # Exits
 
