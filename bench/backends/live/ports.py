@@ -17,18 +17,15 @@ CLOSING_S = 2.0
 """Time allowed for a killed process to release its ports. Large processes exit slowly."""
 
 
-class Ports:
+class Ports(contextlib.ExitStack):
     """A set of reserved ports, released by `close` or at process exit."""
-
-    def __init__(self) -> None:
-        self._held = contextlib.ExitStack()
 
     def first_free(self, base: int) -> Address:
         """Reserve the first free port at or above `base`. Raises UserError if there is none."""
         reason: str | None = None
         for port in range(base, base + SPAN):
             try:
-                self._held.enter_context(host.reserve(Address(LOCALHOST, port)))
+                self.enter_context(host.reserve(Address(LOCALHOST, port)))
             except OSError as error:
                 reason = error.strerror
             else:
@@ -36,9 +33,6 @@ class Ports:
         raise UserError(
             f"no port from {base} to {base + SPAN - 1} is free: {reason}; stop other clusters ({PROGRAM} down)"
         )
-
-    def close(self) -> None:
-        self._held.close()
 
 
 def listening_program(address: Address) -> str | None:
