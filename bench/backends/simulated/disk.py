@@ -55,15 +55,6 @@ class Content:
             del self.entries[write.entries[0].index - self.base_index - 1 :]
             self.entries += write.entries
 
-    def compact(self, first_kept: int) -> None:
-        """Delete the entries before `first_kept` that the snapshot covers."""
-        snapshot_index = self.snapshot.meta.index if self.snapshot else 0
-        dropped = min(first_kept - 1, snapshot_index) - self.base_index
-        if dropped > 0:
-            self.base_term = self.entries[dropped - 1].term
-            self.base_index += dropped
-            del self.entries[:dropped]
-
 
 class SimulatedDisk:
     def __init__(self, rng: random.Random) -> None:
@@ -110,7 +101,14 @@ class SimulatedDisk:
         return snapshot.meta.index
 
     def compact(self, first_kept: int) -> None:
-        self._synced.compact(first_kept)
+        """Delete the entries before `first_kept` that the snapshot covers."""
+        content = self._synced
+        snapshot_index = content.snapshot.meta.index if content.snapshot else 0
+        dropped = min(first_kept - 1, snapshot_index) - content.base_index
+        if dropped > 0:
+            content.base_term = content.entries[dropped - 1].term
+            content.base_index += dropped
+            del content.entries[:dropped]
 
     def kill(self, *, torn: bool = False) -> DiskWrite | None:
         """Interrupt the pending write as a kill does, and return the part that became durable, if any.
