@@ -75,18 +75,14 @@ class LiveNode(LiveProgram):
 
     def maintain(self) -> None:
         """Store the time of an exit, and apply an active clock jump to new processes. Call this periodically."""
-        if self.has_exited and self._exited_s is None:
-            self._note_exit_unless_locked()
+        is_new_exit = self.has_exited and self._exited_s is None
+        if is_new_exit and self._faults.lock.acquire(blocking=False):
+            try:
+                if self.incarnation and self.has_exited:  # It may just have been restarted.
+                    self._note_own_exit(self.incarnation)
+            finally:
+                self._faults.lock.release()
         super().maintain()
-
-    def _note_exit_unless_locked(self) -> None:
-        if not self._faults.lock.acquire(blocking=False):
-            return
-        try:
-            if self.incarnation and self.has_exited:  # It may just have been restarted.
-                self._note_own_exit(self.incarnation)
-        finally:
-            self._faults.lock.release()
 
     def signal_from_outside(self) -> Signalled | None:
         """Return the signal from outside the bench that ended, paused or resumed the node, or None. Hold `faults.lock`.
