@@ -177,7 +177,11 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
             self.unknown = difference(union(self.unknown, seed), self.done)
             return
         for failure in result.by_signature():
-            self._add_failure(failure.signature, failure, seed)
+            signature = failure.signature
+            candidates = (self.failures.get(signature, failure), failure)
+            smallest = min(candidates, key=lambda failed: (size(failed.case), not failed.is_shrunk, failed.case.seed))
+            self.failing_seeds[signature] = union(self.failing_seeds.get(signature, ()), seed)
+            self.failures[signature] = smallest
         self.faults_hit |= set(result.coverage.hit)
         self.preconditions_met |= {planned.name for planned in result.coverage.preconditions_met}
         for ended in result.coverage.rounds:
@@ -207,12 +211,6 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         system = str(self.space.system)  # The earlier command may have had the system config elsewhere.
         failures = {name: replace(failure, case=failure.case.on(system)) for name, failure in earlier.failures.items()}
         return msgspec.structs.replace(earlier, space=self.space, failures=failures, ignored=self.ignored)
-
-    def _add_failure(self, signature: str, failure: CaseResult, seeds: Ranges) -> None:
-        candidates = (self.failures.get(signature, failure), failure)
-        smallest = min(candidates, key=lambda result: (size(result.case), not result.is_shrunk, result.case.seed))
-        self.failing_seeds[signature] = union(self.failing_seeds.get(signature, ()), seeds)
-        self.failures[signature] = smallest
 
     # Storage
 
