@@ -172,7 +172,7 @@ def _candidates(failed: CaseResult) -> Iterator[Case]:
     repeated = _with_enough_rounds(failed).case.with_violation(None)
     yield from _without_modifiers(repeated, body)
     yield from _as_steps(failed, case, body)
-    yield from _lighter_round(failed, repeated)
+    yield from _lighter_round(failed, repeated, body)
 
 
 def _default_settings(settings: Settings) -> Settings:
@@ -219,10 +219,8 @@ def _as_steps(failed: CaseResult, case: Case, body: Rounds) -> Iterator[Case]:
             yield replace(case, seed=seed, body=Steps(nodes=body.nodes, steps=found))
 
 
-def _lighter_round(failed: CaseResult, case: Case) -> Iterator[Case]:
+def _lighter_round(failed: CaseResult, case: Case, body: Rounds) -> Iterator[Case]:
     """Yield simpler variants of a one-round case: no faults, fewer nodes, one kind of fault less, a lighter load."""
-    body = case.body
-    assert isinstance(body, Rounds)
     if body.rounds != LOAD_ALONE:
         yield case.with_body(rounds=LOAD_ALONE, left_out=())
         if body.nodes > USUAL_NODES and not failed.finished_run.stored.manifest.system.definition.roles:
