@@ -419,11 +419,8 @@ class _NodeAliases:
 
     def with_short_aliases(self, step: Step) -> Step:
         """Return the step with simpler aliases, such as ``leader`` for ``leader_1`` if the run had only one leader."""
-        short = {}
-        if self._leaders == 1:
-            short["leader_1"] = "leader"
-        if self._leaders == 2:
-            short |= {"leader_1": "old_leader", "leader_2": "new_leader"}
+        by_leader_count = {1: {"leader_1": "leader"}, 2: {"leader_1": "old_leader", "leader_2": "new_leader"}}
+        short = by_leader_count.get(self._leaders, {})
         if self._followers == 1:
             short["follower_1"] = "follower"
         if isinstance(step, steps.AwaitLeader | steps.PickFollower):
