@@ -129,7 +129,6 @@ class _Writer:
         self._named_writes = 0
 
     def add(self, step: Step) -> None:
-        comment = ""
         match step:
             case steps.AwaitLeader() | steps.PickFollower():
                 self._aliases.add(step.part)
@@ -139,15 +138,15 @@ class _Writer:
                 self._asserts = False
                 self._outside.add(name)
                 step = msgspec.structs.replace(step, command=tuple(map(self._spawn_argument, command)))
-            case steps.Wait(shortened_from_s=pause_s) if pause_s:
-                comment = f"recorded: {pause_s:g} s"
         call = call_of(step, self._endpoint)
         if isinstance(step, steps.Send):
             self._add_request(step, self._code_of(call))
         elif isinstance(step, steps.Spawn) and step.status is not None:
             self._add(f"assert {self._code_of(call)} == {step.status}")
+        elif isinstance(step, steps.Wait) and step.shortened_from_s:
+            self._add(self._code_of(call), comment=f"recorded: {step.shortened_from_s:g} s")
         else:
-            self._add(self._code_of(call), call.variable, comment)
+            self._add(self._code_of(call), call.variable)
 
     def lines(self) -> list[str]:
         used: set[str] = set()
