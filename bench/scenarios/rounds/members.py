@@ -137,11 +137,11 @@ def leadership_transfer(cluster: Cluster, context: RoundContext, target: str) ->
     new = sides.followers[0]
     if target == "cut_off":
         context.partition(new)
-    response = cluster.send(old, Transfer(new))
-    if target == "cut_off":
+        response = cluster.send(old, Transfer(new))
         cluster.wait(context.election_s, until=response)
         context.observe("the transfer is not refused", bool(unrefused_requests(cluster, old, context.began_s)))
     else:
+        cluster.send(old, Transfer(new))
         cluster.wait(3 * context.election_s, until=lambda: cluster.leads(new))
         followers = itertools.cycle(sides.followers)  # One may be configured never to lead.
 
