@@ -30,8 +30,3 @@ class FileSyscall(NamedTuple):
     def pattern(self) -> str:
         """The call without the parts that vary between runs, as in ``rename snap/*.tmp snap/*.snap``."""
         return VARYING.sub("*", str(self))
-
-    @property
-    def path_patterns(self) -> tuple[str, ...]:
-        """The paths without the parts that vary between runs."""
-        return tuple(VARYING.sub("*", path) for path in self.paths)
