@@ -170,10 +170,7 @@ class SyscallInterceptor:
         with contextlib.suppress(OSError):
             self._child_socket.shutdown(socket.SHUT_RDWR)
         self._child_socket.close()
-        if self._thread.ident is None:
-            self._bench_socket.close()
-        else:
-            self._thread.join()
+        self._thread.join()
         recorder, self._recorder = self._recorder, None
         if recorder:
             recorder.close()
