@@ -38,10 +38,6 @@ def file_clock_ns() -> int:
     return time.clock_gettime_ns(CLOCK_REALTIME_COARSE)
 
 
-def _do_nothing() -> None:
-    pass
-
-
 @dataclass
 class PendingChange:
     """A metadata change, such as a rename, that the file system's journal has not committed yet.
@@ -49,8 +45,8 @@ class PendingChange:
     It is recorded before its syscall runs, so `undo` must also work if the syscall failed.
     """
 
-    on_commit: Callable[[], object] = _do_nothing
-    undo: Callable[[], object] = _do_nothing
+    on_commit: Callable[[], object] = lambda: None
+    undo: Callable[[], object] = lambda: None
     """Runs if the power fails before the commit."""
     resized: TrackedFile | None = None
     removed: dict[Path, TrackedFile] = field(default_factory=dict)
