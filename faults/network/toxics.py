@@ -286,12 +286,10 @@ class Toxics:
             self._finish(server, [changes[route] for route in server.routes if route in changes])
 
     def _release_held(self, changes: Mapping[Route, ProxyChange]) -> None:
-        has_released = False
         for route, change in changes.items():
             for toxic in change.released_holds():
                 self._servers[route.link.source].call(partial(change.proxy.destroy_toxic, toxic))
-                has_released = True
-        if has_released:
+        if any(change.released_holds() for change in changes.values()):
             time.sleep(DELIVERY_S)
 
     def _add_cuts(self, changes: Mapping[Route, ProxyChange]) -> None:
