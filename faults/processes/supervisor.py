@@ -104,7 +104,6 @@ class _Supervisor:
 
     def _wait(self) -> None:
         """Wait until the program exits or the bench requests a kill. In a graceful stop, wait for descendants too."""
-        child_exited = self._child_exited
         signal.set_wakeup_fd(self._wakeup, warn_on_full_buffer=False)
         signal.signal(signal.SIGCHLD, lambda *_: None)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGCHLD})
@@ -114,15 +113,15 @@ class _Supervisor:
             must_end = self._exit_code is not None and not is_draining
             # The bench sends DRAIN before SIGTERM, so the socket is read once more after the program's exit.
             timeout_s = 0 if must_end else pause_s
-            ready, _, _ = select.select([self._bench.fileno(), child_exited], [], [], timeout_s)
+            ready, _, _ = select.select([self._bench.fileno(), self._child_exited], [], [], timeout_s)
             pause_s = min(POLL_GROWTH * pause_s, MAX_POLL_S)
             if self._bench.fileno() in ready:
                 is_draining = self._receive() == DRAIN
                 must_end = not is_draining
             if must_end:
                 return
-            if child_exited in ready:
-                os.read(child_exited, select.PIPE_BUF)
+            if self._child_exited in ready:
+                os.read(self._child_exited, select.PIPE_BUF)
             if self._memory:
                 self._memory.claim(_own_descendants)
 
