@@ -40,8 +40,7 @@ class KeepOnFailure:
             else:
                 end()
             raise
-        else:
-            end()
+        end()
 
     def run_deferred(self) -> None:
         """Heal the faults that an exception has left active, in reverse order. Call this before each scenario action.
