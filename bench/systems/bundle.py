@@ -13,7 +13,7 @@ Contents = dict[str, tuple[bytes, bool]]
 
 
 def contents_of(first: Path) -> Contents:
-    """Return (content, is executable) by relative path, for `first` and the files it refers to. Raises OSError."""
+    """Read `first` and the files it refers to into {relative path: (content, is executable)}. Raises OSError."""
     files = {str(file.relative_to(first.parent)): file for file in with_referenced_files(first)}
     return {name: (file.read_bytes(), os.access(file, os.X_OK)) for name, file in files.items()}
 
@@ -32,7 +32,7 @@ class Bundle:
         return cls(system, contents_of(file) if file and system.is_path else {})
 
     def unpack(self, folder: Path) -> SystemSpec:
-        """Write the files to `folder` and return the copy's spec, unless this machine has identical originals."""
+        """Return a spec that works on this machine, writing the files to `folder` unless identical originals exist."""
         if not self.files or (Path(self.system.source).exists() and Bundle.of(self.system) == self):
             return self.system
         for name, (content, is_executable) in self.files.items():

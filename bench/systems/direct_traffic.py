@@ -1,8 +1,8 @@
-"""Detection of clients that bypass a node's client link, as libraries with node discovery do.
+"""Detection of clients that bypass a node's fault-injecting proxy, as libraries with node discovery do.
 
 This module samples the kernel's connection table, and ignores the programs that the bench has launched. The bench's own
-actions also bypass the link, from the test's process. A connection of that process therefore counts only if it was
-opened outside an action on that node, and has carried more bytes between actions than during them.
+actions, such as status queries, also bypass the proxy, from the test's process. So a connection of that process counts
+only if it was opened outside an action on that node, and has carried more bytes between actions than during them.
 
 Samples are 50 ms apart. A shorter connection can be missed, unless the test's own thread opened it: Python reports
 those to an audit hook.
@@ -44,7 +44,7 @@ class TcpConnection(NamedTuple):
 class DirectTraffic:
     """Detects clients that escape a network fault by connecting to a node's real port. Thread-safe.
 
-    With `marks_actions`, the adapter wraps each of its own requests in `action`. Otherwise this process is ignored.
+    Clients in this process are detected only with `marks_actions`: the bench must then wrap its requests in `action`.
     """
 
     def __init__(self, *, marks_actions: bool) -> None:
@@ -68,7 +68,7 @@ class DirectTraffic:
     def watch(self, nodes: Mapping[Address, str], is_relay: Callable[[int], bool]) -> dict[Address, str]:
         """Watch the addresses in `nodes`. Return, by address, the clients that bypassed a proxy since the last call.
 
-        `is_relay` takes a socket's inode, and returns whether that socket is part of a link rather than a client.
+        `is_relay` takes a socket's inode, and returns whether that socket belongs to a proxy rather than a client.
         """
         with self._lock:
             self._sample()
@@ -91,7 +91,7 @@ class DirectTraffic:
             self._dialled.add(address)
 
     def sample(self) -> None:
-        """Sample the connections, which may close before the next `watch`. Call this periodically."""
+        """Record the traffic to the nodes' real ports. Call this periodically, to catch short-lived connections."""
         with self._lock:
             self._sample()
 
@@ -116,7 +116,7 @@ class DirectTraffic:
         return client != THIS_PROCESS or (self._marks_actions and connection not in self._opened_by_actions)
 
     def _sample(self) -> None:
-        """Attribute new bytes on watched connections to the bench if an `action` is open, or else to clients."""
+        """Attribute new bytes at a node's real port to the bench if it has a request open there, or else to clients."""
         if not self._nodes:
             return
         unidentified = []
@@ -182,7 +182,7 @@ def _is_in_test_code() -> bool:
 
 
 def _describe_client(pids: list[int]) -> str:
-    """Describe the process that has a socket open, or return "" if the bench has launched it or it has exited."""
+    """Name a socket's owner for a message, given its `pids`. Return "" if there is none, or the bench launched it."""
     if not pids or any(map(was_launched, pids)):
         return ""
     if os.getpid() in pids:

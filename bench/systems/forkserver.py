@@ -1,4 +1,4 @@
-"""Early start of the forkserver, before a command imports anything heavy."""
+"""The forkserver, from which node processes are forked. A command starts it before its own slow imports."""
 
 from faults.processes import managed
 from faults.unpatched import PRIVATE_PREFIX

@@ -91,9 +91,9 @@ class LogFiles:
 
 
 class ProgramProcess:
-    """A `bench.systems.protocol.RunningNode` that runs a program.
+    """A node's process that runs an unmodified program under the syscall interceptor, and logs its output.
 
-    It runs in `folder`, and its output is kept in `home`. `log_files` are wildcards for further logs there, whose new
+    It runs in `folder`, and its output is kept in `home`. `log_files` are wildcards for more logs in `home`, whose new
     lines count as output. `on_line` gets each line before it is logged.
     """
 
@@ -189,7 +189,7 @@ class ProgramProcess:
         self._log(without_colours(line), printed=line)
 
     def _log(self, text: str, level: int = logging.INFO, printed: str = "") -> None:
-        """Write to the cluster log. `printed` is the program's whole line, which is searched for errors."""
+        """Write `text` to the cluster log. `printed` is the program's original line, attached for error detection."""
         record = logging.LogRecord("log", level, __file__, 0, text[:MAX_LINE_CHARS], None, None)
         record.created = time.time()  # A test may have frozen the clock that `logging` reads.
         record.node = self.name

@@ -77,13 +77,13 @@ class NodePlan:
 
     @property
     def shared(self) -> Path:
-        """The folder that all nodes and helpers of the cluster have in common."""
+        """The folder for files that all nodes and auxiliary programs of the cluster share."""
         return self.folder.parents[1] / "shared"
 
     def interceptor(self, dial: Mapping[Address, Address], log_files: Sequence[str] = ()) -> SyscallInterceptor:
-        """Return a syscall interceptor for a new process of this node.
+        """Return the syscall interceptor that routes a new node process's connections and applies its disk faults.
 
-        `dial` maps the addresses it connects to onto proxies. `log_files` are wildcards within the node's folder.
+        `dial` maps destination addresses to proxies. `log_files` are wildcards for logs within the node's folder.
         """
         space = None
         if self.disk_can_fill:
@@ -183,7 +183,7 @@ class SystemDefinition(abc.ABC):
         return ()
 
     def uses_setting(self, setting: str) -> bool:
-        """Return whether the system's nodes use this field of `NodeSettings`. The three Raft timeouts count as one."""
+        """Return whether this field of `NodeSettings` reaches the nodes. If one Raft timeout does, all three count."""
         return True
 
     def effective_settings(
@@ -210,7 +210,7 @@ class SystemDefinition(abc.ABC):
         return settings.with_timeout_scale(timeout_scale).with_disk(disk)
 
     def check_unsupported(self, known: Collection[str]) -> None:  # noqa: B027
-        """Raise UserError if the config's `unsupported` list has a name that is not a `known` capability or round."""
+        """Raise UserError for a typo in the config's `unsupported` list. `known` has the valid names."""
 
     @abc.abstractmethod
     def missing_capability(self, need: str) -> MissingCapability | None:
@@ -221,7 +221,7 @@ class SystemDefinition(abc.ABC):
         return missing.reason if missing else None
 
     def why_nothing_to_check(self) -> str | None:
-        """Return why there is nothing to check, or None if the system has a workload, a leader or a member list."""
+        """Return an error message if the system has no workload, leader or member list to check, or else None."""
         if all(map(self.why_unsupported, ("workload", "members", "leader"))):
             return f"{self.why_unsupported('workload')}; for a cluster without data, add [members] or [leader]"
         return None
@@ -284,7 +284,7 @@ class System(abc.ABC):
         """
 
     def launch_settings(self, node: NodePlan) -> NodeLaunch | None:
-        """Return the version-dependent launch settings of a started node, or None if the system has no versions."""
+        """Return a started node's programs, arguments and files, to verify an upgrade. None if it has no versions."""
         return None
 
     def running_helpers(self, node: NodePlan) -> AbstractContextManager[Callable[[], Iterable[str]]]:
@@ -300,7 +300,7 @@ class System(abc.ABC):
         return ""
 
     def why_status_unreadable(self, node: str) -> str:
-        """Return the error if the node's last status query failed in the client file, not at the node, or else ""."""
+        """Return the error if the user's client code, not the node, made the last status query fail, or else ""."""
         return ""
 
     def why_exited_early(self, node: NodePlan) -> str:
@@ -317,12 +317,12 @@ class System(abc.ABC):
     def form_cluster(self) -> Iterator[str]:
         """Initialise a new cluster whose nodes have all started. Yield the reason each time it is not ready yet.
 
-        This is called only if the system lacks "bootstrap_faults". No fault begins before the iterator ends.
+        No fault begins before the iterator ends. Not called for a system that accepts faults while it is still forming.
         """
         return iter(())
 
     def initialise(self) -> Iterator[str]:
-        """Like `form_cluster`, but skip the test write and the wait for a leader, because faults may be active."""
+        """Set up a new cluster that may have faults, without awaiting a leader or a write. Yield why each try fails."""
         return self.form_cluster()
 
     def stop(self, node: NodePlan) -> bool:
@@ -359,7 +359,7 @@ class System(abc.ABC):
         return None
 
     def stacks(self, node: NodePlan) -> str | None:
-        """Return the text from the system's `stacks` action, or None without one. Raises NoStacksError if it fails."""
+        """Return a stack dump from the config's `stacks` action, or None if it has none. Raises NoStacksError."""
         return None
 
     # Data files

@@ -25,7 +25,7 @@ class ThreadLocalSession(threading.local):
 
     @cached_property
     def requests(self) -> Session:
-        """A slower client that takes any URL and follows redirects."""
+        """This thread's `requests` session. It is slower than `client`, but takes any URL and follows redirects."""
         return new_session()
 
 

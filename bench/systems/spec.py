@@ -64,7 +64,7 @@ class SystemSpec:
 
     @classmethod
     def of_command(cls, command: str, ready: str = "") -> SystemSpec:
-        """Return the system whose nodes run `command` in the current folder. `ready` is as in a system config."""
+        """Return a system that runs `command` in this folder. `ready` is an address, URL or log text to wait for."""
         options = {"command": command, "ready": ready, "folder": str(Path.cwd())}
         return cls(COMMAND, ((json.dumps(options),),))
 
@@ -99,7 +99,7 @@ class SystemSpec:
 
     @property
     def is_third_party(self) -> bool:
-        """Whether a system config or a command defines the system. Only then can it have versions and workloads."""
+        """Whether the system is any other than the bundled node. Only then can users pick its version and workload."""
         return self.source != BUNDLED
 
     @property
@@ -116,7 +116,7 @@ class SystemSpec:
     def title(self, version: str = "") -> str:
         """Return a display name without paths, such as "etcd 3.4.23 (reads=serializable)" or "mydb".
 
-        `version` replaces the release in the name of the first version.
+        `version`, if given, is shown instead of the first version number in the spec.
         """
         first, *others = self.versions
         words = [Path(self.source.removesuffix("/system.toml")).name.removesuffix(".toml")]
@@ -156,7 +156,7 @@ class SystemSpec:
 
     @property
     def definition(self) -> SystemDefinition:
-        """The first version's definition, cached until its files change. Raises UserError if it cannot be loaded."""
+        """The ports, capabilities and programs of the first listed version. Cached; raises UserError if invalid."""
         first = self.absolute().versions[0]
         if first not in _definitions or _definitions[first].has_changed():
             if first == DEFAULT_SYSTEM:
@@ -215,5 +215,5 @@ def _with_absolute_program(words: tuple[str, ...]) -> tuple[str, ...]:
 
 
 def _create(factory: str, *arguments: object) -> Any:
-    """Call `factory`, a "module:name" in this package. The late import lets the forkserver start early."""
+    """Import and call `factory`, a "module:name" in this package. Importing it late keeps this module quick to load."""
     return resolve_name(f"bench.systems.{factory}")(*arguments)

@@ -1,4 +1,4 @@
-"""The adapter for the bundled node."""
+"""The adapter that starts and queries the bundled node, the Raft key-value store in `node/`."""
 
 import logging
 from collections.abc import Mapping, Sequence

@@ -59,7 +59,7 @@ READ_QUERIES = {
 
 
 def why_not_applicable(need: str) -> str | None:
-    """Return why the capability `need` does not apply to the bundled key-value node, or None if it does."""
+    """Return why a scenario's `need`, such as "packet_loss", makes no sense for the bundled node, or else None."""
     if need == "eventual_consistency":
         return "the bundled node is linearizable"
     if need == "packet_loss":
@@ -223,7 +223,7 @@ def _decode(decoder: Decoder[T], body: RequestBody) -> T:
 
 
 def parse_request(method: str, target: str, body: bytes) -> Request | None:
-    """Reverse `build_request`, except for the request ID. Return None for another endpoint or a malformed request."""
+    """Decode an HTTP request to the bundled node, without its request ID. Return None if it is unknown or malformed."""
     url = urlsplit(target)
     query = dict(parse_qsl(url.query, keep_blank_values=True))
     try:

@@ -66,7 +66,7 @@ NEEDED_KEYS = {
 class Definition(SystemDefinition):
     """A third-party system as defined by its system config and client file.
 
-    `source` is a TOML file, or the working folder of a `--command`. `variants` select the `Release` and the workload.
+    `source` is a TOML file, or the working folder of a `--command`. `variants` are the parts after "@" in its name.
     Raises UserError for an unknown option or an invalid claim, such as a misspelt `consistency`.
     """
 
@@ -131,10 +131,7 @@ class Definition(SystemDefinition):
         return client
 
     def _required_functions(self, client: ClientFile) -> list[str]:
-        """Return the names of the functions that the client file must define.
-
-        These are `connect`, those that actions call, and those missing from the best-matching built-in workload.
-        """
+        """Return the functions that the client file must define for connecting, node actions and its workload."""
         required = ["connect"]
         served = {*client.functions, *self.config.http_requests}
         has_views = not {*client.functions, *self.config.actions}.isdisjoint(QUERIES)
@@ -365,7 +362,7 @@ def _functions_of_closest_workload(served: set[str]) -> list[str]:
 
 
 def _put_template(config: SystemConfig) -> HttpTemplate | None:
-    """Return the HTTP template of `put`, or None if it is missing or cannot be told apart from a read."""
+    """Return the pattern that recognises an external client's HTTP put, or None if there is none or reads match too."""
     put = config.put
     get = config.get
     if put is None or put.method.upper() == "GET":
@@ -375,7 +372,7 @@ def _put_template(config: SystemConfig) -> HttpTemplate | None:
 
 
 def _template(action: NodeAction | None) -> HttpTemplate | None:
-    """Return the HTTP template of an action, without the host of a whole URL, or None if it is not an HTTP request."""
+    """Return the pattern that recognises `action` among external clients' requests, or None if it does not use HTTP."""
     if action is None or not action.path:
         return None
     return HttpTemplate(action.method.upper(), re.sub(r"^https?://[^/]+", "", action.path), action.body)
@@ -455,7 +452,7 @@ def _not_covered(subject: str, change: str, alternative: str = "") -> MissingCap
 
 
 def _may_drop_peers(definition: Definition) -> bool:
-    """Return whether nodes may evict unreachable peers. Leader-based stores usually have a fixed membership."""
+    """Guess whether nodes remove unreachable peers from their member lists, as gossip-based systems do."""
     if definition.config.forgets_after:
         return bool(definition.defined_names & {"members", "leader"})
     has_workload = bool(definition.defined_names.intersection((*FUNCTIONS, "generator")))

@@ -150,7 +150,7 @@ class FunctionConnection:
         self._connected: Future[Any] | None = None
 
     def call(self, request: Request) -> Response:
-        """Call the client function of the request's name. Its failure becomes a `Response`; a bug raises UserError."""
+        """Send the request with its client function, such as `put`. Returns failures; raises UserError for a bug."""
         client = self._client
         function = request.function
         if function not in client.functions:
@@ -174,7 +174,7 @@ class FunctionConnection:
         return self._result(function, call, Outcome.UNKNOWN)
 
     def open(self) -> Any:
-        """Return the library's connection, calling the user's `connect` if there is none. Raises as `invoke` does."""
+        """Return the connection from the user's `connect`, opened on demand. Raises CallError (UserError for a bug)."""
         self._connected = self._connected or self._start("connect", *self._address, self._timeout_s)
         return self._result("connect", self._connected, Outcome.FAILED)
 

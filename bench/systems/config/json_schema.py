@@ -26,7 +26,7 @@ Schema = dict[str, Any]
 def json_schema() -> Schema:
     """Return the schema of a system config. Each table is in "definitions", and each key has a "description".
 
-    It checks the names and types of keys. Only loading a system config checks its fields and its consistency.
+    It checks only the names and types of keys. Placeholders and conflicting keys are checked when the config is loaded.
     """
     _, tables = msgspec.json.schema_components([SystemConfig], ref_template="#/definitions/{name}")
     for name, table in tables.items():

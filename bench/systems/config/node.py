@@ -192,8 +192,8 @@ class ConfiguredNode(ProgramProcess):
 
         Raises CallError if the action fails or times out, and UserError for a mistake in the system config.
 
-        `target` has the fields of the node that joins, leaves or takes over, and `key` selects a shard.
-        Omit `timeout_s` for a frequent query.
+        `target` has the template fields of the node that joins, leaves or takes over, and `key` selects a shard.
+        Without `timeout_s`, the action counts as a status query, and times out after `QUERY_TIMEOUT_S`.
         """
         if action.client:
             arguments = [argument for argument in (target, key) if argument is not None]
@@ -214,7 +214,10 @@ class ConfiguredNode(ProgramProcess):
         return FunctionConnection(self._definition.client, self.plan.listen, self._fields, timeout_s)
 
     def invoke(self, function: str, arguments: Sequence[object] = (), timeout_s: float | None = None) -> Any:
-        """Return a client function's result on this node, bypassing the proxies. Times out and raises as `perform`."""
+        """Call a function of the client file on this node, bypassing the proxies, and return its result.
+
+        Raises CallError on failure or after `timeout_s` (by default `QUERY_TIMEOUT_S`), and UserError for a bug.
+        """
         if timeout_s is not None:
             with self._traffic.action(self.name), contextlib.closing(self._connect(timeout_s)) as connection:
                 return connection.invoke(function, *arguments)
@@ -296,7 +299,7 @@ class ConfiguredNode(ProgramProcess):
 
     @property
     def _is_polled(self) -> bool:
-        """Whether the start is detected over the network instead of in the log."""
+        """Whether the bench polls a URL or port to see that the node has started, instead of reading its log."""
         return bool(URL.match(self.ready_check) or ADDRESS.fullmatch(self.ready_check))
 
     def has_started(self) -> bool:
@@ -313,7 +316,7 @@ class ConfiguredNode(ProgramProcess):
         return self.has_started() and not self.started_action_error
 
     def begin_started_action(self, timeout_s: float) -> None:
-        """Retry the config's action `started`, if any, in a thread. The node is not ready until the action succeeds."""
+        """Retry the config's post-start action, `started`, in a thread. The node is not ready until that succeeds."""
 
         def repeat() -> None:
             while self.started_action_error and self.process.alive:
@@ -371,6 +374,6 @@ def _ready_check(config: SystemConfig) -> str:
 
 
 def _field_names(config: SystemConfig, port: str) -> list[str]:
-    """Return the template fields for a port: its name, and "client" for the main client port unless that is taken."""
+    """Return the names that templates use for `port`: its own, and usually "client" for the main client port."""
     has_alias = "client" not in config.ports and port == config.first_port_for("clients")
     return [port, "client"] if has_alias else [port]

@@ -69,7 +69,7 @@ def why_no_service(definition: Definition, connections: Iterable[ConfiguredConne
 
 
 def _why_not_served(definition: Definition, client: ConfiguredConnection, workload: Workload) -> str:
-    """Write a probe value and read it back, or else try the workload's final reads. Return the error or "".
+    """Test a node by writing a value and reading it back, or else with reads alone. Return the error or "".
 
     These requests are not in the history, so they must not affect any check.
     """

@@ -28,7 +28,7 @@ TIME_OF_DAY = re.compile(r"\d\d:\d\d:\d\d\.\d+")
 class Release:
     """The executables of one version of a system, whose config is in `folder`.
 
-    Each of `variants` is a version, the program, a folder with the programs, or ``option=value``.
+    `variants` are the parts after "@" in the system's name: a version, a program, its folder, or ``option=value``.
     Raises UserError for an unknown option.
     """
 
@@ -60,7 +60,7 @@ class Release:
             raise UserError(f"{self.fields['release']} is not there; after @, name the program or its folder")
 
     def programs(self) -> list[str]:
-        """Return the nodes' executables, except paths with a per-node field. Raises UserError if one is missing."""
+        """Return the paths of the nodes' executables, unless they vary by node. Raises UserError if one is missing."""
         programs = self._fill_common({command: shlex.split(command)[0] for command in self.commands})
         return [_find_program(program, self._folder, self.fields) for program in programs.values()]
 

@@ -79,7 +79,7 @@ Statuses = tuple[Annotated[int, msgspec.Meta(ge=100, le=599)], ...]
 class _Table(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     @property
     def paths(self) -> dict[str, str]:
-        """This table's non-empty `JsonPath` attributes, by name."""
+        """The JSON paths that this table sets for extracting values from a response, by config key."""
         paths = {}
         for kind in type(self).__mro__:
             for key, hint in get_annotations(kind).items():
@@ -159,7 +159,7 @@ class NodeAction(_Table, frozen=True, kw_only=True):
 
     @property
     def sources(self) -> int:
-        """How many of `path`, `command` and `client` are set."""
+        """How many ways to run the action are set, of `path`, `command` and `client`. More than one is an error."""
         return len([source for source in (self.path, self.command, self.client) if source])
 
 

@@ -1,4 +1,4 @@
-"""The status of a configured node, from the results of its actions `leader`, `members` and `status`."""
+"""Queries for a third-party node's status, such as its leader and members, as its system config defines them."""
 
 import re
 from collections import defaultdict
@@ -125,7 +125,7 @@ class StatusReader:
     def _leader_in(self, reported: object, node: str) -> str | None:
         """Return the leader's name, given the leader ID, address or is-leader flag that `node` has `reported`.
 
-        For False, returns the newest of the live nodes that claim to lead. Returns None if no node matches.
+        If the flag is False, returns the live node that most recently became leader. Returns None if no node matches.
         """
         named = node if reported is True else None
         if not isinstance(reported, bool):

@@ -1,7 +1,7 @@
 """The adapter for any program that a TOML file or `--command` describes.
 
-The syscall interceptor routes connections between nodes, on any port of the system config, through the links. Clients
-connect through the client link at {public}. Scenarios that need something the system config omits are SKIPPED.
+The syscall interceptor redirects connections between nodes, on any configured port, through fault-injecting proxies.
+Clients connect through a proxy too, at {public}. Scenarios that need something the system config omits are SKIPPED.
 """
 
 import contextlib
@@ -145,7 +145,7 @@ class ConfiguredSystem(System):
 
     @contextlib.contextmanager
     def running_helpers(self, node: NodePlan) -> Iterator[Callable[[], Iterable[str]]]:
-        """Begin the block once `node.helper_ports` all listen. Raises UserError if a helper does not start in time."""
+        """Run the config's auxiliary programs during the block. Raises UserError if their ports do not open in time."""
         definition = self.definition
         fields = definition.release.fields | node_fields(node, {node.name: node})
         where = definition.at("helpers", "a helper")
@@ -238,7 +238,7 @@ class ConfiguredSystem(System):
         return self._diagnosis.likely_mistake() if has_timed_out else self._diagnosis.find_mistake()
 
     def form_cluster(self, stages: Collection[Stage] = ()) -> Iterator[str]:
-        """Run and check `stages` of the cluster's first start. Yield the error of each attempt that must be retried.
+        """Initialise a new cluster, and retry the readiness checks in `stages` until they pass. Yield each failure.
 
         By default, a cluster has formed once it serves requests or, without a workload, once its nodes list each other.
         """
@@ -257,7 +257,7 @@ class ConfiguredSystem(System):
         return self.form_cluster(["actions"])  # The unrecorded probe could take the test's message from a queue.
 
     def _probes(self, stages: Collection[Stage]) -> Iterator[Callable[[], str]]:
-        """Yield the steps of a first start. The caller repeats each step until it returns "" instead of a problem."""
+        """Yield a new cluster's setup steps and readiness checks. Each returns a problem, or "" once it succeeds."""
         definition = self.definition
         members = [node for node in self._plan.members if node not in definition.without_clients]
         factor = self._plan.settings.wait_factor

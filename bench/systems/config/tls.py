@@ -61,7 +61,7 @@ class TlsFileError(OSError):
 
 
 class Tls(NamedTuple):
-    """The files of `[tls]` for one node. Without `ca`, the node may have any certificate.
+    """The paths of the PEM files for TLS connections to one node. Without `ca`, the node may have any certificate.
 
     The names in a certificate are never checked, because the bench chooses the addresses.
     """

@@ -73,7 +73,7 @@ class _Function(NamedTuple):
 
 
 class GoProgram:
-    """The memory and the tables of a Go process. `memory` is its open /proc/PID/mem. Raises NoStacksError."""
+    """Reads a Go process's memory and symbol tables through `memory`, its open /proc/PID/mem. Raises NoStacksError."""
 
     def __init__(self, pid: int, memory: int) -> None:
         self._memory = memory

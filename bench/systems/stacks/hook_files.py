@@ -1,4 +1,4 @@
-"""Requests to the hooks in `hooks/`, which respond with a JSON file in the folder that `VARIABLE` names."""
+"""Stack dumps from a hook that a Python or Node.js node loads at startup. On request, the hook writes a JSON file."""
 
 import os
 from collections.abc import Callable, Mapping

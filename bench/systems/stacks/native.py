@@ -1,4 +1,4 @@
-"""The threads of any other program, from gdb. It stops the process for a second or two."""
+"""Stack dumps with gdb, for native programs such as those in C or Rust. gdb stops the process for a second or two."""
 
 import re
 import shutil

@@ -84,7 +84,7 @@ def attach_commands(pids: Iterable[int]) -> list[str]:
 
 
 def threads_of(pids: Iterable[int], *, may_stop: bool = True) -> list[Thread]:
-    """Dump a node's threads, or raise NoStacksError. gdb pauses a process, so it runs only with `may_stop`."""
+    """Dump a node's threads, or raise NoStacksError. Without `may_stop`, skip processes that gdb would pause."""
     if reason := host.LACKS.get("stacks"):
         raise NoStacksError(reason)
     threads = []

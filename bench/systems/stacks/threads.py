@@ -47,7 +47,7 @@ class Thread(NamedTuple):
 
 
 def as_text(threads: Iterable[Thread]) -> str:
-    """Return the whole dump, with a paragraph for each thread."""
+    """Format a stack dump as text, with a paragraph for each thread."""
     paragraphs = ("\n    ".join([thread.name, *map(str, thread.frames)]) for thread in threads)
     return "\n\n".join(paragraphs) + "\n"
 

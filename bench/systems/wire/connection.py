@@ -1,4 +1,4 @@
-"""The decoding of one connection, in whichever protocol it speaks."""
+"""Protocol detection and decoding for one connection of an external client, such as `curl`, to find its writes."""
 
 import threading
 from typing import NoReturn
@@ -11,7 +11,7 @@ from bench.systems.wire.http_api import HttpApi
 class DecodedConnection:
     """Decodes an external client's TCP connection, and passes each write request to `report`. Thread-safe.
 
-    In an unknown protocol, and after bytes that do not fit a known one, every request may write anything.
+    If the protocol is unknown, or after a parse error, each request is reported as a possible write to any key.
     """
 
     def __init__(self, report: Report, http_api: HttpApi) -> None:

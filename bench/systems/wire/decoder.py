@@ -1,4 +1,4 @@
-"""The interface of a decoder, and the stream of bytes that it reads."""
+"""The interface of the decoders that find writes in a client's traffic, and the byte stream that they read."""
 
 from collections.abc import Callable, Generator
 from typing import Literal, NamedTuple, NoReturn, Protocol, TypeVar
@@ -47,7 +47,7 @@ def ignore(outcome: Outcome) -> None:
 
 
 class Incoming:
-    """One direction of a connection, with the parser that consumes it."""
+    """A buffer for the bytes of one direction of a connection, which runs a parser on them as they arrive."""
 
     def __init__(self, parse: Callable[["Incoming"], Parser[NoReturn]]) -> None:
         self._buffer = bytearray()
@@ -80,7 +80,7 @@ class Incoming:
 
 
 class Decoder(Protocol):
-    """The decoder of one connection. Its parsers raise an exception at bytes that do not fit the protocol."""
+    """A parser that finds the writes and their outcomes on one client connection. It raises on malformed bytes."""
 
     def parse_requests(self, stream: Incoming) -> Parser[NoReturn]: ...
 

@@ -34,12 +34,12 @@ VARINT, LENGTH_DELIMITED = 0, 2
 
 
 def write_in_json(method: str, body: bytes) -> Write:
-    """Decode a write to etcd's JSON gateway. `method` is the name that `WRITES` captures, such as "put"."""
+    """Decode the keys that a request to etcd's JSON gateway writes. `method` ends its path, such as "put"."""
     return _write_of(method.lower(), json.loads(body, object_hook=_from_json))
 
 
 def write_in_protobuf(method: str, body: bytes) -> Write:
-    """Decode a write to etcd's gRPC API. `method` is the name that `WRITES` captures, such as "Put"."""
+    """Decode the keys that a gRPC request to etcd writes. `method` is the RPC's name, such as "Put"."""
     return _write_of(method.lower(), _from_protobuf(method.lower(), body))
 
 

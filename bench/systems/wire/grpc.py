@@ -36,7 +36,7 @@ class Http2Frame(NamedTuple):
 
 
 class GrpcDecoder:
-    """A decoder for etcd's methods. A call completes when the server sends a message; errors have none."""
+    """Finds the writes on a gRPC connection to etcd. The outcome of a call that ends in an error stays unknown."""
 
     def __init__(self, report: Report) -> None:
         self._report = report

@@ -23,7 +23,7 @@ RECURSIVE = re.compile(r"\?recurs(e|ive)(=|=1|=[Tt]rue)?")
 
 
 class HttpDecoder:
-    """A decoder for HTTP/1 requests that match the system's templates in `api`, or etcd's JSON gateway."""
+    """Finds the writes on an HTTP/1 connection, using the patterns in `api` and those of etcd's JSON gateway."""
 
     def __init__(self, report: Report, api: HttpApi) -> None:
         self._report = report

@@ -1,4 +1,4 @@
-"""The HTTP requests of one system that the bench can decode, as the templates of its system config."""
+"""Patterns from a system config, with which the bench recognises the HTTP requests of external clients."""
 
 import json
 import re

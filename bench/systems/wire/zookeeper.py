@@ -34,7 +34,7 @@ REPLY_HEADER = struct.Struct("!iqi")
 
 
 class ZooKeeperDecoder:
-    """A decoder for ZooKeeper's client protocol. A znode's key is its path, with or without the leading slash."""
+    """Finds the writes on a ZooKeeper connection. A znode's key is its path, with or without the leading slash."""
 
     def __init__(self, report: Report) -> None:
         self._report = report

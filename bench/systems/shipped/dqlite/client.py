@@ -30,7 +30,7 @@ def put(http: HTTPConnection, key: str, value: str) -> None:
 
 
 def call(fields: dict[str, str], timeout_s: float | None, *requests: tuple[int, bytes]) -> bytes:
-    """Send the requests over one connection to the node itself, and return the last response."""
+    """Send (type, body) requests in dqlite's binary protocol to the node's peer port, and return the last response."""
     address = fields["peer.host"], int(fields["peer.port"])
     with socket.create_connection(address, timeout_s) as peer, peer.makefile("rb") as stream:
         peer.sendall(struct.pack("<Q", PROTOCOL_VERSION))

@@ -137,7 +137,7 @@ def read(http: HttpClient, start: int, fields: Fields) -> list[tuple[int, bytes]
 
 
 def watch(address: Address, revision: int) -> Iterator[Any]:
-    """Yield the events that have arrived since the last time, possibly none, until etcd closes the connection."""
+    """Watch the key "log" from `revision` on. Yield batches of new events, possibly empty, until etcd disconnects."""
     body = json.dumps({"create_request": {"key": encode("log"), "start_revision": revision}})
     unparsed = b""
     with socket.create_connection(address, 1) as stream:
@@ -225,7 +225,7 @@ def newest_revision(fields: Fields) -> int | None:
 
 
 def is_confirmed(http: HttpClient, fields: Fields, leader: int, term: int) -> bool:
-    """Return whether the node leads in this term. A new leader reports the old term until it has applied an entry."""
+    """Return whether the node really leads in `term`: a new leader reports the old term until it applies an entry."""
     if confirmed_terms.get(fields["folder"]) != term and newest_revision(fields):
         with contextlib.suppress(OSError, HTTPException, RejectedError):
             if leader_and_term(send(http, "/v3/maintenance/status")) == (leader, term):
@@ -248,7 +248,7 @@ def dequeue(http: HttpClient) -> str | None:
 
 
 def digest(http: HttpClient, revision: int, fields: Fields) -> str | None:
-    """Return the hash of the keys' history, or None after a compaction: members compact at different times."""
+    """Return the store's hash at `revision`, to compare members. None after a compaction, which makes hashes differ."""
     result = send_to(fields["peer"], "/members/hashkv", {"revision": revision})
     return None if result.get("compact_revision", 0) > 0 else f"{result.get('hash', 0):08x}"
 
