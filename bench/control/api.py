@@ -109,7 +109,7 @@ def control_app(token: str, commands: Mapping[str, CommandHandler], *blueprints:
 
     @app.before_request
     def authorize() -> None:
-        """Raise 403 for another origin, and 401 without the token. At `TOKEN_PATH`, one of `keys` works too, once."""
+        """Raise 401 without the token, and 403 for another origin. A single-use key may only fetch the token."""
         if request.blueprint == PAGE:
             return
         offered = request.headers.get("Authorization", "").removeprefix("Bearer ")

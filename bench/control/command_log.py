@@ -29,7 +29,7 @@ class ExternalCommands:
         self._count = itertools.count()
 
     def record(self, node: str, request: Request, number: int) -> bool:
-        """Record a request on the timeline before `node` receives it, so that the generated test repeats it.
+        """Record an external client's request before `node` gets it, so that a test generated from the run repeats it.
 
         Returns False and records nothing if it names an unknown node or address, or after `MAX_EXTERNAL_COMMANDS`.
         """

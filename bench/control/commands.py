@@ -57,7 +57,7 @@ CommandHandler = tuple[Any, Callable[[Any], dict[str, Any]]]
 
 
 class Commands:
-    """The command handlers. They raise NoSuchNodeError or ValueError for invalid requests."""
+    """The control API's commands, one method each. An invalid request raises NoSuchNodeError or ValueError."""
 
     def __init__(self, cluster: LiveCluster, on_down: Callable[[str], None]) -> None:
         self._cluster = cluster
@@ -68,7 +68,7 @@ class Commands:
         self.table = {name: self._command(name) for name in NAMES}
 
     def _command(self, name: str) -> CommandHandler:
-        """Return a struct with the parameters of the method `name`, and a handler that calls the method with one."""
+        """Return the request type of the API command `name`, derived from its method's parameters, and its handler."""
         method = getattr(self, name.replace("-", "_"))
         fields = []
         for parameter in inspect.signature(method, eval_str=True).parameters.values():
@@ -198,9 +198,9 @@ class Commands:
         }
 
     def spawn(self, name: str, waits: bool = False) -> dict[str, Any]:
-        """Start an application and return its status row. Its command, environment and folder come from `handover`.
+        """Start a user's application and return its status. The caller first stores its command in a `handover` file.
 
-        With `waits`, the caller follows its `output` until it exits, and so does the generated test.
+        `waits` says that the caller waits for it to exit, so a test generated from this run must wait too.
         """
         launch = handover.take(f"spawn-{name}")
         processes = self._backend.processes
@@ -215,7 +215,7 @@ class Commands:
         return self._application_row(name)
 
     def output(self, name: str, first_line: Annotated[int, msgspec.Meta(ge=0)] = 0) -> dict[str, Any]:
-        """Return an application's output from `first_line` on, and its exit code. Marks an exit as expected."""
+        """Return an application's exit code and output from `first_line`. An exit seen here does not fail the run."""
         applications = self._backend.processes.applications
         application = applications[require_known("application", name, applications)]
         exit_code = application.exit_code  # First, so that no line can follow.
@@ -305,7 +305,8 @@ class Commands:
     ) -> dict[str, Any]:
         """Restart nodes. Return the nodes that are still down, and the events that triggered faults meanwhile.
 
-        `wipe`, `older` and `without` discard data as in `Cluster.restart`. `system` names another version to run.
+        `wipe` deletes their data, `older` restores an earlier copy, and `without` deletes one kind, such as "log".
+        `system` names another version to run.
         """
         cluster = self._cluster
         processes = self._backend.processes
@@ -373,7 +374,7 @@ class Commands:
         return {"node": node}
 
     def _call(self, node: str | None, request: Get | Put | Delete) -> Operation:
-        """Send a request, following redirects, and record it as a command. Raises ValueError unless it succeeds."""
+        """Send a request, following redirects, and record it for test generation. Raises ValueError unless it is OK."""
         with recording_commands(self._cluster) as commands:
             operation = self._cluster.client(self._first_node(node, request.key), follow_redirects=True).call(request)
             stored = Invoke(request.function, request.arguments, request.access)

@@ -21,7 +21,7 @@ OTHERS_MODE = 0o077
 
 @contextlib.contextmanager
 def offered(pid: int, key: str, content: object) -> Iterator[None]:
-    """Store `content` as JSON for the bench process `pid` until the block ends. Raises UserError for an invalid key."""
+    """Offer `content` to the cluster process `pid` in a private file during the block. A bad `key` raises UserError."""
     file = _file(pid, key)
     file.unlink(missing_ok=True)  # A command that was killed may have left it.
     try:

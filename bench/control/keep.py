@@ -28,7 +28,7 @@ SUGGESTED_COMMANDS = ("status", "stacks", "logs", "status --open", "heal", "down
 
 
 class KeepCluster:
-    """A failure callback that leaves the cluster running until the user stops it.
+    """The callback behind `--keep`, which leaves a failed run's cluster up for inspection until the user stops it.
 
     `paused` returns a context manager that silences other output meanwhile.
     Raises UserError if the state folder is not writable.
@@ -57,9 +57,10 @@ class KeepCluster:
 def replay_until_kept(
     record: Callable[[OnFailure], Run], attempts: int, on_miss: Callable[[Run], None]
 ) -> Iterator[Run]:
-    """Run a case with `record` up to `attempts` times, and yield each run. The first failing cluster stays up.
+    """Replay a case until it fails, and leave that cluster up for inspection. Yield each run, at most `attempts`.
 
-    `on_miss` gets each run whose cluster was not kept. Exits the program if SIGTERM or SIGHUP stops the kept cluster.
+    `record` runs the case once, given a failure callback. `on_miss` gets each run whose cluster was not kept.
+    Exits the program if SIGTERM or SIGHUP stops the kept cluster.
     """
     keep_cluster = KeepCluster()
     # A case in which no request was acknowledged cannot run here.

@@ -57,7 +57,7 @@ class StopRequests(queue.SimpleQueue[str]):
 
 
 def setup_problems(cluster: "LiveCluster", writer: str) -> Iterator[str]:
-    """Yield a warning if cuts cannot drop packets here, the first write is not replicated, or nodes avoid the proxies.
+    """Yield warnings for a new cluster: faults cannot drop packets, a write is not replicated, or nodes avoid proxies.
 
     `writer` is the node that acknowledged the first write.
     """

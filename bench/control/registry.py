@@ -36,7 +36,7 @@ class RegistryEntry:
     folder: str
 
     def page(self, key: str = "") -> str:
-        """Return the dashboard URL. `key`, or else the token, goes in the fragment, which browsers never send."""
+        """Return the dashboard URL. Its fragment, which browsers never send, has a single-use `key` or the token."""
         return f"{self.url}/#{key or self.token}"
 
 

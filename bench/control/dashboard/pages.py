@@ -57,8 +57,8 @@ def with_cache(
 ) -> Callable[[], T]:
     """Wrap `compute` in a cache that lasts until `version()` changes, or for `ttl_s`, or longer if it is expensive.
 
-    `clock` measures that cost. The default misses the work of other processes. The effects of a new version can come
-    late, so an expensive value is never cached for longer than the time since that change.
+    An expensive value is kept long enough that computing takes only the fraction `cpu_budget` of the time, by `clock`.
+    That extension never exceeds the time since `version()` changed, because the effects of a change can appear late.
     """
     lock = threading.Lock()
     cached: dict[int, T] = {}  # The latest value only, by its version.
@@ -103,7 +103,7 @@ def page_blueprint() -> Blueprint:
 
 
 def cluster_blueprint(cluster: LiveCluster, commands: Commands) -> Blueprint:
-    """Return the routes that serve a cluster's data, with a cache for each value that all open pages share."""
+    """Return the dashboard's routes for status, timeline and violations. All open pages share their cached results."""
 
     def active_faults() -> int:
         return len(cluster.injector.active())

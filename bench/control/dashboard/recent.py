@@ -1,4 +1,4 @@
-"""The last minute of a running cluster, as evidence and as a timeline."""
+"""The dashboard's timeline of the last minute, drawn from a running cluster's history and node traces."""
 
 import contextlib
 import mmap
@@ -55,8 +55,6 @@ class RecentActivity:
 
 
 class _Trace:
-    """An incremental reader of a node's trace."""
-
     def __init__(self, file: Path) -> None:
         self._file = file
         self._read_bytes = 0
@@ -77,7 +75,7 @@ class _Trace:
         return tuple(self._records)
 
     def _new_lines(self) -> list[bytes]:
-        """Return the new complete lines. Before the last `TAIL_BYTES`, keep only the latest of each state event."""
+        """Return the new complete lines. Of a long backlog, keep the end and the last earlier start/term/role/stop."""
         if not self._file.exists() or self._file.stat().st_size == self._read_bytes:
             return []
         with self._file.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as trace:
