@@ -75,7 +75,7 @@ class Map(dict[Any, Any]):
 
 
 def from_json(value: Any) -> Any:
-    """Convert a JSON value to the types of this module."""
+    """Convert a JSON value to hashable EDN types that compare as in Clojure, where `1`, `1.0` and `true` differ."""
     if type(value) is dict:
         return Map({key: from_json(item) for key, item in value.items()})
     if type(value) is list:

@@ -143,7 +143,10 @@ def round_results(evidence: Evidence) -> list[RoundResult]:
 
 
 def _missed_upgrade(evidence: Evidence, *, allows_chance: bool) -> str:
-    """Return a message if a version change had no effect, or else "". `allows_chance` permits an unused version."""
+    """Return why a node's upgrade or downgrade had no effect, or "" if all of them had one.
+
+    With `allows_chance`, tolerate a node that was given another version but never restarted with it.
+    """
     running: dict[str, str] = {}
     wanted: dict[str, str] = {}
     for record in evidence.timeline:
@@ -278,7 +281,7 @@ def _hits(evidence: Evidence) -> list[tuple[FaultBegan | FaultArmed, Hits]]:
 def _link_of_attempts(period: Period) -> Target:
     """Return the link whose client requests count as affected by the period's fault.
 
-    For a toxic on responses this is the reverse link, because the toxic can close a connection before it is counted.
+    For a Toxiproxy fault on responses it is the reverse link: the fault can close a connection before it is counted.
     """
     link = period.target
     if isinstance(period.fault, Toxic) and isinstance(link, Link) and link.target == CLIENT:
@@ -295,7 +298,7 @@ def _attempts_by_link(evidence: Evidence) -> dict[Target, list[float]]:
 
 
 def _with_attempts(hits: Hits | None, attempts: int, began: FaultBegan) -> Hits:
-    """Return the traffic that a link fault affected: its `hits`, plus the `attempts` (client requests) during it.
+    """Return the traffic that a link fault affected: the link's own count, `hits`, plus `attempts` client requests.
 
     A link that refuses connections cannot count those requests itself. If the total is 0, the result says why.
     """

@@ -19,11 +19,11 @@ Fewer changes may be elections, because a new cluster can change its leader more
 
 
 def followers_serve(refused: Operation, evidence: Evidence, healed_s: float) -> bool:
-    """Return whether followers with the same configured role normally serve requests like `refused`.
+    """Return whether followers normally serve requests like `refused`, in which case the refusal is not by design.
 
-    The system config's `served_by` decides. Without it, the history does, but only from before the first fault and from
-    the recovery phases, of which the last began at `healed_s`. In between, a node may have led without a status showing
-    it.
+    The system config's `served_by` decides. Without it, the history of nodes with the same configured role does, but
+    only before the first fault and in the recovery phases, of which the last began at `healed_s`. In between, a node
+    may have led without a status showing it.
     """
     if served_by := evidence.guarantees.get("served_by"):
         return served_by == "all"
@@ -46,7 +46,7 @@ def followers_serve(refused: Operation, evidence: Evidence, healed_s: float) -> 
 
 
 def _fault_free_intervals(evidence: Evidence, healed_s: float) -> Iterator[tuple[float, float]]:
-    """Yield the fault-free intervals: before any fault, each recovery phase without a stall, and from `healed_s` on."""
+    """Yield the fault-free intervals: before any fault, each successful recovery phase, and from `healed_s` on."""
     yield 0.0, min(evidence.derive(_first_disturbance_s), healed_s)
     for ended in evidence.records(RecoveryFinished):
         if not ended.stall:
@@ -85,7 +85,7 @@ def _first_disturbance_s(evidence: Evidence) -> float:
 def _node_switch_gaps_s(served: Sequence[Operation]) -> list[list[float]]:
     """Return, for each key, the seconds between successive operations that different nodes served.
 
-    Each node may own different objects. Writes share one list all the same, because they are retried under new names.
+    A gap too short for a failover shows that followers serve. All writes share one list, as retries use new keys.
     """
     groups: dict[tuple[str, ...], list[Operation]] = defaultdict(list)
     for op in sorted(served, key=lambda op: op.invoked_s):

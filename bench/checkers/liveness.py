@@ -133,7 +133,7 @@ def healthy_majority_is_available(evidence: Evidence) -> list[CheckResult]:
 
 
 def _without_probes(evidence: Evidence) -> Evidence:
-    """Return the evidence without the bench's probes, whose success could hide an outage of the test's own requests.
+    """Return the evidence without probes, the bench's own requests, whose success could hide an outage of the test's.
 
     A probe that succeeded after the client timeout is kept: it shows that clients gave up on a system that was serving.
     Test requests that a correct system may fail are dropped too: those to an unhealthy node, and refusals in a sharded
@@ -157,7 +157,7 @@ def _without_probes(evidence: Evidence) -> Evidence:
 
 
 def _find_outages(evidence: Evidence, *, is_traced: bool) -> tuple[list[Outage | None], float]:
-    """Return the outages of all healthy majorities, and the seconds in which an outage was detectable.
+    """Return the outages that occurred despite a healthy majority, and how many seconds of the run were checked.
 
     None stands for an interval in which requests failed, but clients did not try every healthy node.
     """
@@ -197,7 +197,7 @@ def _group_by_rule(outages: Sequence[Outage], evidence: Evidence) -> Iterable[li
 
 
 def reaches_stalled_recovery(evidence: Evidence, since_s: float, until_s: float) -> bool:
-    """Return whether the interval overlaps a recovery phase that `service_recovers` reports as an outage."""
+    """Return whether the interval overlaps a recovery phase that failed, and is already reported as an outage."""
     stalled = (ended for ended in evidence.records(RecoveryFinished) if ended.outcome in OUTAGES_OF_STALLS)
     return any(since_s <= ended.at_s and ended.since_s <= until_s for ended in stalled)
 
@@ -314,7 +314,7 @@ def _likely_causes(outage: Outage, evidence: Evidence) -> list[Period]:
 
 
 def _with_responses_and_advice(outage: Outage, evidence: Evidence) -> CheckResult:
-    """Return the outage's result with the nodes' responses and, where safe, advice on declaring it `expected`."""
+    """Return the outage's result with the nodes' responses and, where safe, how to tolerate it in the system config."""
     causes = _likely_causes(outage, evidence)
     details = (*outage.result.details, *_responses(outage, evidence))
     result = replace(outage.result, details=details)
@@ -374,7 +374,7 @@ def hung_after_s(settings: Settings) -> float:
 
 
 def is_without_data(evidence: Evidence) -> bool:
-    """Return whether the run tests only the nodes' views of the cluster: it has no workload, reads or writes."""
+    """Return whether the run has no workload, reads or writes, and tests only agreement on members and leader."""
     has_workload = all(ready.has_workload for ready in evidence.records(Ready))
     if has_workload or not any(evidence.records(ViewsPolled)):
         return False
@@ -416,7 +416,7 @@ def _find_leaderless(majority: Majority, evidence: Evidence) -> Iterator[Outage]
 
 
 def _due_s(since_s: float, evidence: Evidence) -> float:
-    """Return the deadline for an outage that began at `since_s`, extended for small latencies and bench stalls."""
+    """Return when service lost at `since_s` must be back, allowing for injected latency and freezes of the bench."""
     deadline_s = evidence.settings.deadline_s
     due_s = since_s + deadline_s
     small = evidence.derive(small_latencies)
@@ -597,7 +597,7 @@ def _outage(
 
 
 def _active_throughout(since_s: float, due_s: float, evidence: Evidence) -> list[Period]:
-    """Return the periods of the faults that lasted from about `since_s` until `due_s`, except small latencies."""
+    """Return the faults active from about an outage's start until its deadline, `due_s`, except harmless latencies."""
     small = small_latencies(evidence)
     halfway_s = (since_s + due_s) / 2  # The first request that fails may have been sent just before its fault began.
     return [

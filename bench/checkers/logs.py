@@ -79,7 +79,7 @@ MAX_PATTERN_CHARS = 80
 
 
 class LogMatch(NamedTuple):
-    """A log line that is a panic, suspicious or expected. `match` refers to its text without colours and escapes."""
+    """A log line that reports a panic or another problem, or matches a failure that the system config expects."""
 
     is_panic: bool
     expected: tuple[str, ...]
@@ -123,9 +123,9 @@ class LogPatterns(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             require_pattern(pattern)
 
     def search(self, line: str, expected: Sequence[str] = ()) -> LogMatch | None:
-        """Return the match of a panic, a suspicious line or an `expected` pattern, or None.
+        """Return a match if the log line reports a panic or another problem, or fits an `expected` pattern, else None.
 
-        Looks through colours and the quoting of JSON and logfmt.
+        Colour codes and the escapes of JSON and logfmt do not prevent a match.
         """
         text = _unescaped(COLOUR.sub("", line)) if "\x1b" in line or "\\" in line else line
         panics = self.invalid

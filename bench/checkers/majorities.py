@@ -233,9 +233,9 @@ class _ClusterState:
         return False
 
     def majority_of(self, names: Nodes) -> Nodes:
-        """Return the largest healthy, connected subset of `names` that is a majority of each configuration or role.
+        """Return the largest healthy, connected subset of `names` that forms a quorum, or else an empty set.
 
-        The result is empty if there is none, or if none of its nodes holds a configuration.
+        It needs a majority of each voter set or configured node role or, if sharded, all nodes but one.
         """
         faulty = {target for target, faults in self._faults.items() if faults}
         voter_sets = {members.voters for members in self._members.values()}

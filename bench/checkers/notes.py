@@ -1,4 +1,4 @@
-"""Notes on the events around a violation, such as recent faults. Entries of `expected` match these events too."""
+"""Notes for reports on the events around a violation, such as recent faults, which may also mark it as expected."""
 
 import math
 import re
@@ -93,7 +93,7 @@ def recent_faults(
 def has_expected_log_line(
     entry: Expected, evidence: Evidence, nodes: Collection[str], since_s: float, until_s: float
 ) -> bool:
-    """Return whether one of `nodes` (any node, if empty) logged a match of `entry.log` that applies to the interval.
+    """Return whether one of `nodes` (any, if empty) logged the line that `entry` requires to excuse a failure.
 
     A line no longer counts once its node has served a client well after it, or has restarted: see `Expected.until`.
     Return True if the entry has no `log` pattern.
@@ -121,7 +121,7 @@ def with_expected_advice(result: CheckResult, evidence: Evidence, *entries: Expe
 
 
 def with_secondary_outage(results: Sequence[CheckResult], evidence: Evidence) -> list[CheckResult]:
-    """Return the results. If another violation explains a failure to recover, mark that outage as secondary."""
+    """Return the results, marking a failure to recover as secondary in reports if another violation explains it."""
     recoveries_s = {ended.since_s for ended in evidence.records(RecoveryFinished)}
     outages = (result for result in results if result.verdict is Verdict.OUTAGE)
     stall = next((outage for outage in outages if outage.since_s in recoveries_s), None)
@@ -172,7 +172,7 @@ def with_unread_data(results: Sequence[CheckResult], evidence: Evidence) -> list
 
 
 def with_other_anomalies(results: Sequence[CheckResult]) -> list[CheckResult]:
-    """Return the results, with anomalies such as two leaders noted on the first INVALID one, which reports show."""
+    """Return the results, with further anomalies, such as two leaders, noted on the INVALID one that reports show."""
     invalid = [result for result in by_precedence(results) if result.verdict is Verdict.INVALID]
     if not invalid:
         return list(results)
@@ -184,7 +184,7 @@ def with_other_anomalies(results: Sequence[CheckResult]) -> list[CheckResult]:
 
 
 def with_notes(result: CheckResult, evidence: Evidence) -> CheckResult:
-    """Return a violation with its failure signature, precondition and notes on related events; others unchanged."""
+    """Add a diagnosis to a violation: related events, a failure signature, and the conditions to reproduce it."""
     if not result.verdict.is_violation:
         return result
     since_s = causes_since_s(result, evidence)
@@ -205,7 +205,7 @@ def with_notes(result: CheckResult, evidence: Evidence) -> CheckResult:
 
 
 def causes_since_s(result: CheckResult, evidence: Evidence) -> float:
-    """Return the time from which faults may have led to the violation: its round's start, or else a recent time."""
+    """Return the time from which to look for a violation's causes: its fault round's start, or shortly before it."""
     shown_s = result.since_s or result.at_s or evidence.end_s
     if result.verdict is Verdict.INVALID:
         shown_s = last_correct_s(result, shown_s)
@@ -264,7 +264,7 @@ def _recent_fault_notes(result: CheckResult, evidence: Evidence, since_s: float,
 
 
 def _targets_in_same_state(period: Period, faults: Sequence[Period], at_s: float) -> list[Target]:
-    """Return the nodes or links that had the same fault as `period` near its end, or at `at_s` if that is earlier."""
+    """Return the nodes or links that had the same fault as `period` at the same time, to name them in one note."""
     until_s = min(period.until_s, at_s) - SIMULTANEOUS_S
     alike = (other for other in faults if other.state == period.state)
     targets = (other.target for other in alike if other.since_s <= period.until_s and other.until_s >= until_s)

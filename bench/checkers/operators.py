@@ -84,7 +84,7 @@ def _went_only_to_followers(attempts: Sequence[Operation], evidence: Evidence) -
 
 
 def _has_succeeded(attempts: Sequence[Operation], evidence: Evidence) -> bool:
-    """Return whether an admin request took effect. A transfer needs a new leader, as many systems accept any."""
+    """Return whether an admin request took effect. A leadership transfer counts only if another node then leads."""
     first = attempts[0]
     if not isinstance(first.request, Transfer):
         return any(op.ok for op in attempts)

@@ -108,9 +108,9 @@ def why_unmet(precondition: Precondition, evidence: Evidence) -> str:
 
 
 def _may_hide_outage(precondition: Precondition, evidence: Evidence) -> bool:
-    """Return whether this run might have reported an outage under the precondition's shorter deadline.
+    """Return whether this run may have missed an outage, because the original run had a shorter deadline.
 
-    `_stalls` does not detect an outage of a single node or shard.
+    Always True if the outage may concern a single node or shard, which gaps in the cluster's service do not show.
     """
     if not precondition.requests or any(evidence.records(ShardsFound)):
         return True
@@ -145,7 +145,7 @@ def _has_requests(precondition: Precondition, evidence: Evidence) -> bool:
 
 
 def _fault_windows(precondition: Precondition, evidence: Evidence) -> set[_Interval]:
-    """Return the intervals in which all the fault kinds in `precondition.during` were active at once."""
+    """Return the intervals in which all the faults that must overlap to reproduce a violation were active."""
     periods = cluster_fault_periods(evidence)
     windows = {_Interval(0.0, evidence.end_s)}
     for kind in precondition.during:
@@ -158,7 +158,7 @@ def _fault_windows(precondition: Precondition, evidence: Evidence) -> set[_Inter
 
 
 def _last_risk_s(precondition: Precondition, evidence: Evidence) -> float:
-    """Return the last time at which the precondition's main fault could destroy a write, or infinity without one."""
+    """Return the last time at which the fault blamed for a data loss could destroy a write in this run, or infinity."""
     cause = precondition.faults[:1]
     periods = (period for period in cluster_fault_periods(evidence) if period.kind in cause)
     times_s = (period.since_s if isinstance(period.fault, Stop) else period.until_s for period in periods)
@@ -194,7 +194,7 @@ def _is_isolated(node: str, at_s: float, evidence: Evidence) -> bool:
 
 
 def _has_served_load(precondition: Precondition, windows: set[_Interval], evidence: Evidence) -> bool:
-    """Return whether requests were served during the fault `windows`, and no long stall lasted to a window's end."""
+    """Return whether the cluster served during the fault `windows`, and no heal cut a possible outage short."""
     requests = _requests_of_load(precondition, evidence)
     for stall, window in itertools.product(_stalls(requests, evidence), windows):
         is_cut_short = stall.contains(window.until_s)
@@ -210,7 +210,7 @@ def _requests_of_load(precondition: Precondition, evidence: Evidence) -> list[Op
 
 
 def _stalls(requests: Sequence[Operation], evidence: Evidence) -> Iterator[_Interval]:
-    """Yield the intervals from a request to a healthy majority until the next success of any request."""
+    """Yield the gaps in service. Each starts when a healthy majority gets a request, and ends when any is served."""
     served_s = [*sorted(op.completed_s for op in requests if op.is_final), math.inf]
     for majority in majorities(evidence):
         until_s = majority.since_s

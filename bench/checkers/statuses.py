@@ -75,7 +75,7 @@ def _violation(reason: str, record: Status | StateDigest, *others: str, indexes:
 
 
 def _digests_agree(digests: Sequence[tuple[int, Status | StateDigest]]) -> Iterator[CheckResult]:
-    """Yield a violation of State Machine Safety (Raft §5.4.3) wherever two records differ at one applied index."""
+    """Yield a violation of State Machine Safety (Raft §5.4.3) wherever two state hashes differ at one applied index."""
     first: dict[int, Status | StateDigest] = {}
     for index, record in digests:
         other = first.setdefault(index, record)

@@ -137,7 +137,7 @@ def _last_leader(evidence: Evidence, at_s: float) -> Status | None:
 
 
 def signature_of(result: CheckResult, evidence: Evidence, since_s: float, at_s: float) -> FailureSignature:
-    """Return the failure signature of a violation whose cause lies between these times."""
+    """Return the symptom and likely faults that tell this violation from others. Faults count between these times."""
     if result.verdict is Verdict.CRASH:  # Its message says more than any fault.
         return FailureSignature(f"crash ({result.rule})" if result.rule else result.check)
     known = signature(result)
@@ -180,9 +180,9 @@ def _connectivity_of(missed: Operation, read: Operation, evidence: Evidence) -> 
 
 
 def _primary_faults(outage: CheckResult, evidence: Evidence) -> list[Fault]:
-    """Return an outage's prime suspects: the severe faults that its round requires, or else disk and clock faults.
+    """Return an outage's likeliest causes: the severe faults that its round is meant to test, or disk and clock faults.
 
-    The cluster often serves after such a fault, until a cut makes the majority depend on the harmed node.
+    The cluster often serves after such a fault, until a partition makes the majority depend on the harmed node.
     """
     executed = likely_round(outage, evidence.records(RoundEnded))
     since_s = executed.since_s if executed else 0.0
@@ -231,7 +231,7 @@ def _causes_of_stale_read(cited: list[Operation], periods: list[Period], evidenc
 def _causes_of_outage(outage: CheckResult, since_s: float, periods: list[Period], evidence: Evidence) -> list[Period]:
     """Return the fault `periods` that may have caused an outage that began at `since_s`.
 
-    A fault is normally ruled out if every node served after it, and a later fault remains as a cause.
+    A fault is normally ruled out if all the outage's nodes served after it ended, provided a later fault can be blamed.
     """
     served_s = {op.node: op.invoked_s for op in evidence.history if op.ok and op.invoked_s < since_s}
     all_served_s = min((served_s.get(node, 0.0) for node in outage.nodes), default=0.0)
@@ -242,7 +242,7 @@ def _causes_of_outage(outage: CheckResult, since_s: float, periods: list[Period]
 
 
 def _timeline_without(unrelated: list[Period], evidence: Evidence) -> Iterator[Record]:
-    """Yield the timeline without the `unrelated` faults, and without their triggers and effects on disks."""
+    """Yield the timeline without the `unrelated` faults, the events that set them off, and their data losses."""
     starts: set[tuple[float, Target]] = {(period.since_s, period.target) for period in unrelated}
     began_s: dict[int, float] = {}
     for record in evidence.timeline:

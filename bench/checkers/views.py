@@ -1,4 +1,4 @@
-"""OUTAGE: the nodes of a healthy cluster kept different views of its members or its leader.
+"""The check that reports OUTAGE if the nodes of a healthy cluster keep disagreeing on its members or its leader.
 
 This check covers the time between faults. In the recovery phase, the same comparison is a recovery check, which can
 also report VALID.
@@ -42,7 +42,7 @@ def views_converge(evidence: Evidence) -> list[CheckResult]:
 
 
 def _final_disagreement(evidence: Evidence) -> list[CheckResult]:
-    """Return a SKIPPED result if a healed run without a recovery phase ended while the nodes' views still differed."""
+    """Return SKIPPED if a healed run ended, without a recovery phase, while nodes disagreed on members or leader."""
     end_s = evidence.end_s
     if any(evidence.records(RecoveryBegan)) or active_faults(evidence, end_s):
         return []
@@ -67,7 +67,7 @@ def fault_free_periods(evidence: Evidence, since_s: float, also_busy: Iterable[I
 
 
 def _outages(evidence: Evidence, ready: Ready, calm_since_s: float, calm_until_s: float) -> Iterator[Outage]:
-    """Yield an outage for each disagreement of views that outlasted the recovery deadline in this fault-free period."""
+    """Yield an outage whenever nodes disagreed on members or leader past the deadline in this fault-free period."""
     members = Membership.of(evidence.until(calm_until_s)).with_clients
     polls = [polled for polled in evidence.records(ViewsPolled) if polled.at_s <= calm_until_s]
     for split_s, agreed_s in _disagreement_intervals(polls, members):
@@ -87,7 +87,7 @@ def _outages(evidence: Evidence, ready: Ready, calm_since_s: float, calm_until_s
 
 
 def _disagreement_intervals(polls: Sequence[ViewsPolled], members: Sequence[str]) -> Iterator[Interval]:
-    """Yield the intervals in which the members' polled views disagreed. The last interval may end at infinity."""
+    """Yield the intervals in which the nodes reported different members or leaders. The last may end at infinity."""
     split_s = None
     for polled in polls:
         is_split = len(polled.views) >= len(members) and bool(views.disagreements(polled, members))

@@ -183,7 +183,7 @@ def _faults_that_hit(crash: CrashEvent, evidence: Evidence) -> list[Period]:
 
 
 def _is_deliberate_exit(crash: CrashEvent) -> bool:
-    """Return whether the process ended without a hang or a memory error. A kill may cut a panic short."""
+    """Return whether the process may have chosen to stop: it has ended, and without a hang or a memory error."""
     has_bug_status = isinstance(crash.end, Exit) and exit_status(crash.end) in BUG_STATUSES
     return crash.end is not None and not has_bug_status and not BUG_LINES.search(crash.output)
 
@@ -212,7 +212,7 @@ def _requested_stop(crash: CrashEvent, evidence: Evidence) -> str:
 
 
 def _plain_exit(crash: CrashEvent) -> Exit | None:
-    """Return the crash's exit, or None if it came with a panic, a failed assertion, a hang or a fatal signal."""
+    """Return the exit record if the process quit in an orderly way: no panic, failed assertion, hang or signal."""
     if crash.panics or not _is_deliberate_exit(crash) or FAILED_ASSERTION.search(crash.output):
         return None
     assert isinstance(crash.end, Exit)
@@ -220,7 +220,7 @@ def _plain_exit(crash: CrashEvent) -> Exit | None:
 
 
 def _other_write(state: KeyState, evidence: Evidence) -> str:
-    """Return a phrase for another client's decoded write that can leave the key in this state, or ""."""
+    """Describe a write by a client outside the history that explains the key's state, or return "" if none does."""
     for request in unrecorded_writes(evidence).writes_to(state.key, state.since_s, state.until_s):
         if _can_cause(request, state, evidence):
             return f"{request.command} of {state.key!r}" if state.key in request.keys else request.command
@@ -283,7 +283,7 @@ def _declared_crash(crash: CrashEvent, evidence: Evidence) -> str:
 
 
 def _has_logged(entry: Expected, exited: Exit, evidence: Evidence) -> bool:
-    """Return whether `entry.log` matches the process's last error, or a line that it logged before it exited."""
+    """Return whether an exited process logged the line that `entry`, a failure declared as expected, requires."""
     error = LogPatterns().search(exit_error(exited), [entry.log])
     if error and error.expected:
         return True

@@ -64,7 +64,7 @@ def describe_call(call: Call) -> str:
 
 
 def check_calls(check: str, calls: Sequence[Call], model: Model) -> CheckResult:
-    """Check that calls from `as_calls` are linearizable under the model. `check` is the name for the result."""
+    """Check that a run's calls are linearizable. The result is named `check`, and cites any counterexample."""
     if not calls:
         return CheckResult(check, Verdict.UNKNOWN, "the history has no write or linearizable read")
     budget = replace(BUDGET, steps=BUDGET.steps + STEPS_PER_CALL * len(calls))

@@ -245,7 +245,7 @@ class _Check:
                 self._enforce_budget(searches)
 
     def _enforce_budget(self, searches: dict[OrderSearch, int]) -> None:
-        """Raise _OverBudgetError at a limit. If memory runs out, first drop the largest of `searches`."""
+        """Raise _OverBudgetError if steps, time or memory run out. To free memory, first drop the largest search."""
         budget = self._budget
         if self._steps > budget.steps:
             raise _OverBudgetError(f"not decided within {budget.steps:,} steps")

@@ -57,7 +57,7 @@ OrderSearch = Generator[int, None, DeadEnd | None]
 
 
 class _Completion(NamedTuple):
-    """The numbers of the calls that may be linearized just before a call completes."""
+    """The candidates to linearize just before one call completes, as indexes into the object's list of calls."""
 
     in_flight: tuple[int, ...]
     reads_in_flight: tuple[int, ...]
@@ -95,7 +95,7 @@ class ObjectHistory:
         return predecessors
 
     def _completions(self) -> Iterator[_Completion]:
-        """Yield the calls in flight at each completion, and assign the `bits` of the calls of known outcome.
+        """Yield the calls in flight at each completion, and give each call of known outcome its bit in search masks.
 
         An invocation at the instant of a completion counts as earlier. The completing call is listed first, then the
         others by latest completion. That saved 90% of the steps in histories of 50 clients.
@@ -138,7 +138,7 @@ class ObjectHistory:
         return new
 
     def take_steps(self) -> int:
-        """Return the number of model steps since the last call of this method."""
+        """Return and reset the count of model steps, so that the caller can charge them to the check's budget."""
         steps = self.steps
         self.steps = 0
         return steps
@@ -226,7 +226,7 @@ Frontier = dict[tuple[Any, int], dict[int, LegalOrder]]
 
 
 def breadth_first(part: ObjectHistory) -> OrderSearch:
-    """Search like `depth_first`, but by extending all legal orders together at each call's completion."""
+    """Search for a linearization along all orders at once. Yield memory use; return None if found, else a `DeadEnd`."""
     frontier: Frontier = {(part.initial, 0): {0: EMPTY_ORDER}}
     for position in range(part.end):
         bit = part.bits[position]
@@ -257,9 +257,9 @@ def breadth_first(part: ObjectHistory) -> OrderSearch:
 
 
 def _keep_minimal(frontier: Frontier, key: tuple[Any, int], used: int, order: LegalOrder) -> bool:
-    """Store `order` at `frontier[key][used]`, unless a subset of `used` is there. Return whether it was stored.
+    """Add a partial linearization to `frontier` and return True, unless an entry for `key` makes it redundant.
 
-    `used` is the bit mask of the calls of unknown outcome in `order`. Its supersets are dropped.
+    `used` is the bit mask of its calls of unknown outcome. An order that uses only a subset leaves more options open.
     """
     orders = frontier.setdefault(key, {})
     if any(fewer & ~used == 0 for fewer in orders):

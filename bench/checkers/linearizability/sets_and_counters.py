@@ -64,7 +64,7 @@ def _covered_adds(adds: Sequence[Call], reads: Sequence[Call]) -> list[Call]:
 
 
 def _covered_changes(adds: Sequence[Call], reads: Sequence[Call]) -> list[Call]:
-    """Return the changes of a counter that were acknowledged before its last read began."""
+    """Return the counter changes that the check reports as verified: those acknowledged before the last read began."""
     last_read_s = max((read.invoked_s for read in reads), default=-math.inf)
     return [add for add in adds if add.known and add.completed_s < last_read_s]
 
@@ -91,7 +91,7 @@ def _is_supported(call: Call, model: Model) -> bool:
 
 
 def _set_violations(adds: Sequence[Call], reads: Sequence[Call]) -> Violations:
-    """Yield the violations. Losses come first, so that an earlier stale read does not hide them."""
+    """Yield a grow-only set's violations. Losses come first, so that an earlier stale read does not hide them."""
     yield from _lost_elements(adds, reads)
     yield from _duplicate_elements(reads)
     yield from _order_violations(adds, reads)

@@ -71,7 +71,7 @@ class ClusterState:
     """Committed configurations by index."""
 
     def traced_after(self, node: str, after_s: float) -> bool:
-        """Return whether the node's trace is known to be complete up to this time. True if `last_s` is None."""
+        """Return whether the node's trace is complete up to `after_s`, so that an untraced event did not happen."""
         return self.last_s is None or after_s < self.last_s.get(node, -math.inf)
 
 

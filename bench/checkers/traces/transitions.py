@@ -49,7 +49,10 @@ MergedTrace = list[tuple[str, TraceRecord]]
 
 
 class TraceChecker:
-    """An incremental checker of trace records. For `last_s`, see `ClusterState.last_s`."""
+    """A checker of the nodes' trace records against Raft's rules, one record at a time.
+
+    `last_s` has the time up to which each node's trace is complete. Omit it to check records as they are written.
+    """
 
     def __init__(self, last_s: Mapping[str, float] | None = None) -> None:
         self.cluster = ClusterState(last_s)
