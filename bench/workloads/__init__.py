@@ -62,7 +62,7 @@ class Provider(Protocol):
 
 
 def served_workloads(why_unsupported: Callable[[str], object]) -> dict[str, Workload]:
-    """Return by name the built-in workloads that a system can run. `why_unsupported` tests one capability."""
+    """Return by name the built-in workloads a system can run. `why_unsupported(capability)` is falsy if it has that."""
     served = {}
     for workload in (*WORKLOADS.values(), *VARIANTS):
         if not any(why_unsupported(need) for need in workload.needs):
@@ -78,7 +78,7 @@ def supported_workloads(system: Provider) -> list[Workload]:
 
 
 def default_workload(system: Provider) -> Workload:
-    """Return the first of `supported_workloads`, or else the first built-in workload."""
+    """Return the workload that the user chose, or else the first that the system supports, or else a key-value one."""
     return next(iter(supported_workloads(system)), KEY_VALUE[0])
 
 

@@ -43,7 +43,7 @@ NOT_READ = "because the final reads stalled at another key or node"
 def _generator(client: int, rng: Random, deletes: float = 0) -> OpGenerator:
     """Yield writes of new keys, to detect losses, and writes and reads of shared keys, to cause conflicts.
 
-    `deletes` is the share of the replacements that are deletions.
+    Some of the new keys are later overwritten or, with the probability `deletes`, deleted.
     """
     to_replace: list[Operation] = []
     now_s = 0.0
@@ -64,7 +64,7 @@ def _generator(client: int, rng: Random, deletes: float = 0) -> OpGenerator:
 def _unread(evidence: Evidence, nodes: Collection[str], since_s: float) -> list[Get]:
     """Return the final reads still due: one for each written key that `nodes` have not read since all nodes agreed.
 
-    Only reads from `since_s` on count. Retries alone, without that further read, would wait for an agreement by chance.
+    Only reads from `since_s` on count. The extra read guards against replicas that agreed only by chance.
     """
     order = _write_order(evidence)
     ties_until_s = after_awake(evidence.timeline, since_s, settling_s(evidence.settings) / 2)  # A tie is no outage.
@@ -144,7 +144,7 @@ def _overwrite(history: KeyHistory, value: str | None, order: _WriteOrder) -> _O
     old_writes = _writes_of(history, value)
 
     def is_ordered(write: Operation) -> bool:
-        """Return whether the write was acknowledged while all clocks were right."""
+        """Return whether the write's timestamp can be trusted: it was acknowledged while no clock was skewed."""
         is_skewed = any(since_s <= write.completed_s and write.invoked_s <= until_s for since_s, until_s in order.skews)
         return write.ok and not is_skewed
 
@@ -184,7 +184,6 @@ class _FinalState(NamedTuple):
 
 
 def _final_states(evidence: Evidence) -> Iterator[_FinalState]:
-    """Yield the final state of each key that may have been written."""
     faults_ended_s = healed_s(evidence)
     wait_s = settling_s(evidence.settings)
     backoff_s = backoff_end_s(evidence.timeline)

@@ -269,7 +269,7 @@ class _Log:
     def _result(
         self, rule: str, first: ObservedEntry, second: ObservedEntry, claims: Sequence[ObservedEntry]
     ) -> CheckResult:
-        """Return the violation for two contradicting observations. `claims` has all observations of their positions."""
+        """Return the violation for two log entries that contradict each other. `claims` has the related reports."""
         cited = []
         reason = str(first)
         acknowledgement = self._acknowledgement(first)
@@ -289,7 +289,7 @@ class _Log:
 def _last_confirmation(
     first: ObservedEntry, second: ObservedEntry, claims: Sequence[ObservedEntry]
 ) -> Operation | None:
-    """Return the last operation in which the node that reported `second` still agreed with `first`, or None."""
+    """Return the last operation in which a node still reported the entry `first` before reporting `second`, or None."""
     agreeing = [claim.op for claim in claims if (claim.position, claim.value) == (first.position, first.value)]
     earlier = [op for op in agreeing if op.completed_s < second.op.invoked_s]
     repeats = [op for op in earlier[1:] if op.node == second.op.node]
@@ -348,11 +348,11 @@ class FinalPass:
         return [op for value, op in self.acknowledged.items() if value not in self.values[node]]
 
     def missing_before_marker(self, node: str) -> list[Operation]:
-        """Return the `missing` appends that were acknowledged before the marker was sent."""
+        """Return the appends that the node lacks, although they were acknowledged before the run's final append."""
         return [op for op in self.missing(node) if op.completed_s <= self.marker.invoked_s]
 
     def is_at_end(self, node: str) -> bool:
-        """Return whether the node has returned the marker, and its last read has found no further entry."""
+        """Return whether the node's log was read to its end: past the run's final append, up to an empty response."""
         return node in self.caught_up() and self.last_reads[node].ok and not self.last_reads[node].value
 
     def is_finished(self, node: str) -> bool:
@@ -371,7 +371,7 @@ class FinalPass:
 
 
 def _markers(evidence: Evidence) -> list[Operation]:
-    """Return the acknowledged appends of the recovery phases."""
+    """Return the acknowledged appends with which recovery phases marked the end of the log for their final reads."""
     return [append for append in acknowledged_appends(evidence.history) if value_of(append).startswith(MARKER)]
 
 

@@ -50,7 +50,7 @@ class Enqueue(Request, frozen=True, tag_field="ask", tag=str.lower, gc=False):
 
 
 class Dequeue(Request, frozen=True, tag_field="ask", tag=str.lower, gc=False):
-    """A request to remove and return a message. It counts as a read, because an empty response is no progress."""
+    """A request to remove and return a message. Liveness checks count it as a read, since it may change nothing."""
 
     function: ClassVar[str] = "dequeue"
     access: ClassVar[Access] = Access.LINEARIZABLE_READ
@@ -186,8 +186,8 @@ def _generator(dequeue: Dequeue, client: int, rng: Random) -> OpGenerator:
 def _next_drain_request(dequeue: Dequeue, evidence: Evidence, nodes: Collection[str], since_s: float) -> list[Dequeue]:
     """Return a list with the next request to drain the queue from `since_s` on, or [] once it is drained.
 
-    It is drained once one of `nodes` has delivered a message and then been empty, and no message is still awaited.
-    A message may return after its consumer is gone.
+    It is drained once one of `nodes` has delivered a message and then been empty, and no missing message is still
+    awaited: a queue may redeliver a message some time after its consumer has disconnected.
     """
     messages = _Messages(evidence.history)
     deliveries = itertools.chain.from_iterable(messages.deliveries.values())

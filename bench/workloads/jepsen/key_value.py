@@ -45,9 +45,9 @@ _EDN_OR_JSON = re.compile(r"\s*[\[({#;^]")
 
 
 def read(lines: Iterable[str], own_functions: bool = False) -> list[Call]:
-    """Return the calls of a history in the order of invocation. Raises UserError if it is empty or malformed.
+    """Parse a Jepsen, Porcupine or stored history into calls, by invocation. Raises UserError if empty or malformed.
 
-    With `own_functions`, the `:value` of an `:ok` is the call's response even if the function is among `WRITES`.
+    `own_functions` is for custom models: even a write's `:ok` then holds a response, not a repeat of its argument.
     """
     lines = [line.removeprefix("\ufeff").rstrip("\r\n") for line in lines]
     source = "\n".join(lines)
@@ -90,7 +90,7 @@ def _log_events(lines: Numbered) -> Numbered:
 
 
 def _with_times(events: Iterable[JepsenEvent[Any]]) -> Iterator[JepsenEvent[Any]]:
-    """Yield the events with `at` set to their `:time` in seconds, raised where needed to keep the file's order."""
+    """Yield the events with `at` set to their `:time` in seconds, adjusted to increase strictly in file order."""
     now_s = -1.0
     latest_ns = -math.inf
     for event in events:

@@ -278,7 +278,7 @@ class _MissedWrite:
 
 
 def _reads_since(since_s: float, history: KeyHistory, wrong: Operation, replicas: Replicas) -> list[Operation]:
-    """Return the reads invoked from `since_s` on. If the wrong read is linearizable, only linearizable reads count."""
+    """Return the reads from `since_s` on to compare the `wrong` read with: only linearizable ones, if it is one too."""
     reads = [read for read in history.reads if read.invoked_s >= since_s]
     return list(filter(replicas.is_linearizable, reads)) if replicas.is_linearizable(wrong) else reads
 

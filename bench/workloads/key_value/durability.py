@@ -91,7 +91,7 @@ def count_verified(evidence: Evidence) -> tuple[int, int]:
 
 
 def unread_keys(evidence: Evidence, nodes: Collection[str], since_s: float) -> Sequence[Request]:
-    """Return reads of the possibly written keys that none of `nodes` has served up to date since `since_s`.
+    """Return the final reads still due: of written keys without an up-to-date read on `nodes` since `since_s`.
 
     Nodes that are known to have converged are read in batches, and from their own copies.
     """
@@ -136,10 +136,7 @@ def wrong_reads(check: str, evidence: Evidence) -> list[CheckResult]:
 
 
 def _recovery_s(evidence: Evidence) -> float:
-    """Return the time from which all faults were healed, or infinity.
-
-    A run may have stopped before its recovery phase.
-    """
+    """Return the time from which all faults were healed, or infinity if the run stopped before that."""
     if recoveries := list(evidence.records(RecoveryFinished)):
         return max(recovery.since_s for recovery in recoveries)
     last_fault_s = max((began.at_s for began in evidence.records(FaultBegan)), default=0.0)
@@ -160,7 +157,7 @@ def _missed_writes(history: KeyHistory, replicas: Replicas) -> Iterator[tuple[Ef
     by_log = all(effect.log_index is not None for effect in done) and history.has_growing_indexes()
 
     def span(effect: Effect) -> tuple[float, float]:
-        """Return the write's interval in log indexes, or else in time. It overwrites writes of earlier intervals."""
+        """Return the write's (start, end) in log indexes, or else in time, to decide which write overwrote which."""
         index = effect.log_index or 0  # Writes with one index overlap; `linearizable` reports them.
         return (index, index + 1) if by_log else (effect.write.invoked_s, effect.write.completed_s)
 

@@ -78,10 +78,10 @@ def _check_order(evidence: Evidence) -> CheckResult:
 
 
 def calls_of(operations: Iterable[Operation], duplicated: Callable[[Operation], bool] | None = None) -> Iterator[Call]:
-    """Yield the operations as calls of the `kv` model, for a store that may acknowledge deleting an absent key.
+    """Yield the operations as the linearizability checker's calls. `duplicated` tells which may have arrived twice.
 
-    A deletion of absent keys changes nothing, so it may report the version of the write before it. A deletion
-    therefore keeps its version only if no other call has the same one.
+    A store may acknowledge the deletion of an absent key with the log index of the write before it. A deletion
+    therefore keeps its index (`Call.version`) only if no other call has the same one.
     """
     calls = list(_keyed_calls(operations, duplicated))
     uses = Counter(map(write_index, calls))
@@ -93,7 +93,7 @@ def calls_of(operations: Iterable[Operation], duplicated: Callable[[Operation], 
 
 
 def _keyed_calls(operations: Iterable[Operation], duplicated: Callable[[Operation], bool] | None) -> Iterator[Call]:
-    """Yield the calls of `as_calls`, with the key taken out of the arguments as the `kv` model expects."""
+    """Yield the operations as the linearizability checker's calls, with the key moved from the arguments to `key`."""
     for call in as_calls(operations, duplicated):
         if call.known and call.source.reason == NO_KEY:
             call = call._replace(version=0)

@@ -32,8 +32,6 @@ def linearizes_in_log_order(part: ObjectHistory) -> bool:
 
 
 class _IndexedWrite(NamedTuple):
-    """A write with a known log index."""
-
     number: int
     acknowledged: bool
     """If false, `number` is the first call that observed the write, and not the write itself."""
@@ -85,7 +83,7 @@ MAX_BACKTRACK_WRITES = 30
 
 
 class _Progress(NamedTuple):
-    """The heuristic's state between two writes."""
+    """A checkpoint between two writes of a partly built linearization, to which the builder can backtrack."""
 
     state: Any
     waiting: tuple[_Window, ...] = ()
@@ -97,7 +95,7 @@ class _Progress(NamedTuple):
 class _OrderBuilder:
     """An attempt to linearize one object's calls by fitting the other calls between the writes, in log order.
 
-    While `eager`, it places a write of unknown outcome as soon as a read needs it. Later, it could hide a newer write.
+    In `eager` mode, a write of unknown outcome is placed as soon as a read needs it, so that it hides no newer write.
     Early placement can make another call illegal, so at a dead end the builder backtracks and places such writes late.
     """
 
@@ -156,7 +154,7 @@ class _OrderBuilder:
         return True
 
     def _extend(self, checkpoints: list[_Progress], last: int, *, eager: bool) -> bool:
-        """Linearize from the last checkpoint through write `last`, with a checkpoint per write. False at a dead end."""
+        """Extend the linearization through write `last`, saving checkpoints for backtracking. Return False if stuck."""
         self._progress = checkpoints[-1]
         for done in range(len(checkpoints) - 1, last + 1):
             if not self._advance(done, eager=eager):
@@ -165,7 +163,7 @@ class _OrderBuilder:
         return True
 
     def _advance(self, done: int, *, eager: bool) -> bool:
-        """Linearize the next write after the first `done`, and the calls due before it. Return False if illegal."""
+        """With `done` writes linearized, add the reads that fit there, then the next write. Return False if stuck."""
         self._progress = self._progress._replace(waiting=(*self._progress.waiting, *self._reads[done]))
         while self._place_reads(done, eager=eager):
             pass

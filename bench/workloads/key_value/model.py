@@ -78,7 +78,7 @@ class StoreState(NamedTuple):
         return None if write is None else dict(write.kept)[key]
 
     def assuming_index(self, key: str, index: int | None) -> StoreState | None:
-        """Return the state narrowed so that the key's last write has log index `index`, or None if that is impossible.
+        """Return the state with the added fact that the key was last written at log `index`, or None if impossible.
 
         The index 0 means that the key is absent. None means unknown, and returns the state unchanged.
         """
@@ -100,7 +100,7 @@ class StoreState(NamedTuple):
         return self._replace(last=max(self.last, index), writes=writes)
 
     def assume_match(self, items: Iterable[Item]) -> StoreState | None:
-        """Return the state narrowed so that each key has its expected index, or None if impossible."""
+        """Return the state given that a conditional write found all its expected indexes, or None if it cannot have."""
         state = self
         for item in items:
             narrowed = state.assuming_index(item.key, item.expected_index)
@@ -124,7 +124,7 @@ class StoreState(NamedTuple):
         return self._replace(exclusions=frozenset(undecided))
 
     def assume_mismatch(self, items: Sequence[Item]) -> StoreState | None:
-        """Return the state narrowed so that some key lacks its expected index, or None if impossible."""
+        """Return the state given that a conditional write found an unexpected index, or None if it cannot have."""
         if self.assume_match(items) is None:
             return self
         claims = ((self.last_write_to(item.key), item.expected_index) for item in items)
@@ -132,7 +132,7 @@ class StoreState(NamedTuple):
         return self.with_exclusions({*self.exclusions, exclusion})
 
     def after_write(self, items: Iterable[Item], reported_index: int | None) -> StoreState | None:
-        """Return the state after writing `items`, or None if `reported_index` is known and not above `last`."""
+        """Return the state after writing `items`, or None if the write's log index is not above all earlier ones."""
         if reported_index is not None and reported_index <= self.last:
             return None
         new = {item.key: item.value for item in items}
@@ -147,7 +147,7 @@ class StoreState(NamedTuple):
         return StoreState(low, tuple(writes), self._exclusions_for(remaining))
 
     def _exclusions_for(self, remaining: Sequence[VisibleWrite]) -> frozenset[Exclusion]:
-        """Return the constraints from refused writes that survive when an overwrite reduces `writes` to `remaining`."""
+        """Return the key indexes ruled out by refused writes that still matter once only `remaining` is visible."""
         if not self.exclusions:
             return self.exclusions
         new_first_keys = {
@@ -200,7 +200,7 @@ def _applied(state: StoreState, call: Call, items: Sequence[Item]) -> StoreState
 
 
 def _refused(state: StoreState, call: Call, items: Sequence[Item]) -> StoreState | None:
-    """Return the state narrowed by the refusal of a write, or None if the store had to accept it."""
+    """Return the state plus what a refused write reveals about log indexes, or None if the store had to accept it."""
     if call.function in BATCHES:
         return state.assume_mismatch(items)
     (item,) = items
@@ -285,7 +285,7 @@ ANY = object()
 
 
 def patterns_of(call: Call) -> Iterator[Hashable]:
-    """Yield (function, key, expected index, value) for each key of a write, and again with `ANY` as the value."""
+    """Yield the tuples to look up a write by: (function, key, expected index, value), also with a wildcard value."""
     if call.function not in ITEMS:
         return
     for item in ITEMS[call.function](call):
@@ -295,7 +295,7 @@ def patterns_of(call: Call) -> Iterator[Hashable]:
 
 
 def enabling_patterns(state: StoreState, call: Call) -> Iterator[Hashable]:
-    """Yield (function, key, expected index, value) of writes that could make the call legal, batches last."""
+    """Yield lookup tuples (function, key, expected index, value) for writes that could make an illegal call legal."""
     values = (call.response,) if call.function in ("get", "read") else (ANY, None)
     for key, value, function in itertools.product(keys_of(call), values, ITEMS):
         write = state.last_write_to(key)
@@ -349,7 +349,7 @@ def _first_reads_s(calls: Sequence[Call]) -> dict[tuple[str, Any, int], float]:
 
 
 def _writers(calls: Sequence[Call]) -> dict[tuple[str, Any], list[int]]:
-    """Return the numbers of the calls that may have written each key and value."""
+    """Map each (key, value) to the positions in `calls` of the calls that may have written it."""
     writers: dict[tuple[str, Any], list[int]] = defaultdict(list)
     for number, call in enumerate(calls):
         if call.function in ITEMS and not _is_refused(call):
@@ -392,7 +392,7 @@ store = Model(
 
 
 def step_with_strict_deletes(state: StoreState, call: Call) -> Any:
-    """Return the state after a call, or ILLEGAL, like `store.step`. The deletion of an absent key must be refused."""
+    """Return the state after a call, or ILLEGAL, for a key-value store that must refuse to delete an absent key."""
     if call.function == "delete" and not _is_refused(call) and state.last_write_to(_key_of(call)) is None:
         return ILLEGAL
     return store.step(state, call)

@@ -22,7 +22,7 @@ from faults.phrases import some_of
 
 
 def without_uncheckable_reads(evidence: Evidence) -> Evidence:
-    """Return the evidence without reads of keys that only unrecorded clients may have written.
+    """Return the evidence without reads of keys that only clients outside the recorded history may have written.
 
     A batch read keeps its other keys.
     """
@@ -56,7 +56,7 @@ def keys_of_other_clients(evidence: Evidence) -> list[CheckResult]:
 
 
 def _uncheckable_reads(evidence: Evidence) -> dict[int, set[str]]:
-    """Map each read's position in the history to its keys that only unrecorded clients may have written."""
+    """Map each read's position in the history to its keys that only clients outside the history may have written."""
     first_s = unrecorded_writes(evidence).first_s
     if first_s == math.inf:
         return {}
@@ -90,7 +90,7 @@ class _Observations:
         self._indexes = {(key, write.modify_index) for key, writes in self._acknowledged.items() for write in writes}
 
     def unaffected_part(self, op: Operation) -> Operation | None:
-        """Return `op` without the reads and conditions that unrecorded writes can explain, or None if that is all."""
+        """Strip `op` of reads and conditions that writes outside the history explain, or return None to drop it."""
         match op.request:
             case Get(key=key) if op.ok:
                 return op if self._is_certain(op, key) else None
@@ -107,7 +107,7 @@ class _Observations:
         return op
 
     def _is_certain(self, op: Operation, key: str) -> bool:
-        """Return whether no unrecorded write can explain what the operation has observed of the key."""
+        """Return whether `op`'s view of the key can be checked, because no write outside the history explains it."""
         last = self._last_due_write(op, key)
         if isinstance(op.request, Get) and op.value is not None and op.modify_index:
             is_older = last is not None and op.modify_index < (last.modify_index or 0)

@@ -151,7 +151,7 @@ class _Analysis:
         self.anti_dependencies: Edges = []
 
     def anomalies(self, ordering: str) -> tuple[TransactionAnomaly, ...]:
-        """Return an example of each anomaly that the level forbids. `ordering` is "process", "realtime" or empty."""
+        """Return one example per forbidden anomaly. `ordering` also requires "process" or "realtime" order, if set."""
         for t, transaction in enumerate(self.history):
             self._index_appends(t, transaction.steps)
             if transaction.outcome is Outcome.OK:
@@ -295,7 +295,7 @@ class _Analysis:
         self._add_rw_edges(reads, chain, unread)
 
     def _add_wr_edges(self, key: Atom, reads: Reads, chain: Sequence[int]) -> None:
-        """Add an edge to each reader from the writer of its version. `chain` has the writer of each element."""
+        """Add the key's write-read dependencies, and report intermediate reads. `chain` has each element's writer."""
         for t, version in reads:
             if not version:
                 continue
@@ -347,7 +347,7 @@ class _Analysis:
                     yield WIDTH * t, WIDTH * following + JUNCTION
 
     def _process_edges(self) -> Iterator[tuple[int, int]]:
-        """Yield an edge to each transaction from the last commit of its process."""
+        """Yield the session-order edges: to each transaction from its client's previous committed transaction."""
         last: dict[Hashable, int] = {}
         for t, transaction in enumerate(self.history):
             if transaction.process in last:
@@ -358,7 +358,7 @@ class _Analysis:
     # Cycles
 
     def _find_cycles(self, strongest_ordering: str) -> None:
-        """Report a smallest cycle for each level. A level's cycles are among those of the next stronger level."""
+        """Report a smallest dependency cycle at the checked isolation level, and at each weaker level that has one."""
         dependencies = self.dependencies
         anti_dependencies = self.anti_dependencies
         weaker = [(level, "") for level in range(self.level, UNCOMMITTED, -1)]
@@ -421,7 +421,7 @@ class _Analysis:
                 yield _rw_edge(a, read, b, append.element)
 
     def _version_before(self, append: MicroAppend) -> Version:
-        """Return the version that the append follows. An append that was never read follows the longest version."""
+        """Return the list as it was just before the append, or the longest list read if no read saw the append."""
         order = self.orders[append.key]
         return order[: order.index(append.element)] if append.element in order else order
 
@@ -434,7 +434,7 @@ class _Analysis:
 
 
 def _edges(pairs: Iterable[tuple[int, int]]) -> Edges:
-    """Return a graph edge for each pair of different transactions, converting their numbers to nodes of `cycles`."""
+    """Convert pairs of transaction numbers to edges of the dependency graph, leaving out self-loops."""
     return [(WIDTH * a, WIDTH * b) for a, b in pairs if a != b]
 
 

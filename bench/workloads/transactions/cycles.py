@@ -30,7 +30,7 @@ def on_cycles(edges: Edges) -> Edges:
 
 
 def smallest_cycle(edges: Edges, count: int) -> list[int]:
-    """Return the transactions of a smallest cycle, given the result of `on_cycles` for `count` transactions."""
+    """Return the numbers of the transactions in a smallest dependency cycle. `count` is the length of the history."""
     successors = defaultdict(list)
     for source, target in edges:
         successors[source].append(target)

@@ -41,7 +41,7 @@ RUN_LEVELS = tuple(name for name, (_, ordering) in LEVELS.items() if ordering !=
 
 
 class Transact(Request, frozen=True, gc=False):
-    """A transaction. Its result has a list for each read."""
+    """A request to run list appends and reads as one transaction. Its result has the list that each read returned."""
 
     steps: MicroOperations
 
@@ -72,7 +72,7 @@ class Transact(Request, frozen=True, gc=False):
         return Response(Outcome.OK, result=[elements or [] for elements in lists])
 
     def with_results(self, operation: Operation) -> MicroOperations:
-        """Return the steps, with the lists that the operation read if it committed."""
+        """Return the transaction's steps, with each read's result filled in from `operation` if it committed."""
         if not operation.ok:
             return self.steps
         lists = iter(operation.value or ())
@@ -85,7 +85,7 @@ class Transact(Request, frozen=True, gc=False):
 
 
 class FinalRead(Transact, frozen=True, gc=False):
-    """Reads of the recovery phase, which must show all committed appends at any isolation level."""
+    """A read-only transaction after all faults are healed, which checks that no committed append was lost."""
 
     final: bool = True
     """Distinguishes the class in a stored history."""
@@ -122,7 +122,7 @@ def _plan_steps(keys: Sequence[int], rng: random.Random) -> list[tuple[int, bool
 
 
 def _write(name: str, text: str) -> Transact:
-    """Return a transaction that appends a 48-bit hash of `text` to the list `name`. Elements must be integers."""
+    """Express a scenario's generic write as a transaction that appends an integer hash of `text` to the list `name`."""
     digest = hashlib.sha256(text.encode()).digest()
     return Transact((MicroAppend(name, int.from_bytes(digest[:6])),))
 
@@ -140,9 +140,9 @@ def _final_reads(evidence: Evidence, since_s: float) -> Iterator[tuple[Operation
 
 
 def _unread(evidence: Evidence, nodes: Collection[str], since_s: float) -> list[FinalRead]:
-    """Return reads of the lists that `nodes` have not returned with every committed append since `since_s`.
+    """Return the final reads still due: of lists whose committed appends `nodes` have not all shown since `since_s`.
 
-    Most levels allow an old snapshot, so one incomplete response proves nothing.
+    Most isolation levels allow an old snapshot, so one incomplete response proves nothing.
     """
     due: dict[Atom, set[Atom]] = {}
     for op, append in _possible_appends(evidence):
@@ -158,9 +158,9 @@ def _unread(evidence: Evidence, nodes: Collection[str], since_s: float) -> list[
 
 
 def transactions_in(history: Iterable[Operation]) -> list[Transaction]:
-    """Return the transactions of a run, without the keys to which an element was appended twice.
+    """Return a run's transactions for the isolation check, without keys to which an element was appended twice.
 
-    A scenario may retry a write, which hides the order of its key's versions.
+    A scenario may retry an append, and the duplicate makes the order of that key's versions ambiguous.
     """
     sent = [(op, op.request.with_results(op)) for op in history if isinstance(op.request, Transact)]
     all_steps = itertools.chain.from_iterable(steps for _, steps in sent)
