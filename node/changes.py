@@ -38,10 +38,10 @@ class Change(Protocol):
     """The client that receives the response."""
 
     def poll(self, raft: Raft, pending: Pending, now: float) -> bool:
-        """Advance the change and return whether it has finished. Raises one of `CHANGE_ERRORS`."""
+        """Advance the join, removal or transfer, and return whether it has finished. Raises one of `CHANGE_ERRORS`."""
 
     def note(self, transition: Transition) -> None:
-        """Observe a transition of the Raft core."""
+        """Update this operation's progress from a Raft state change, such as a leadership transfer."""
 
 
 class Joining:
@@ -121,7 +121,7 @@ class Transferring:
         self._deadline_s = math.inf
 
     def note(self, transition: Transition) -> None:
-        """Record that the target was sent TimeoutNow."""
+        """Mark leadership as handed over if `transition` reports that the target was sent TimeoutNow."""
         if isinstance(transition, LeadershipTransferred) and transition.to == self._target:
             self._handed_over = True
 

@@ -111,7 +111,7 @@ class ClientResponse(NamedTuple):
     """For a write, the position of its entry. For a read, the last applied index and the server's current term."""
 
     def at(self, now: float) -> ClientResponse:
-        """Return this response, or an error if it has expired by `now`."""
+        """Return this response, or an error response if it relies on a leader lease that has expired by `now`."""
         return self if now < self.until_s else ClientResponse(self.to, error=LeadershipLostError("the lease expired"))
 
 

@@ -47,7 +47,7 @@ def target_of(address: str, dial: Mapping[str, Address], resolve: Resolve) -> Ad
 
 
 def normalize_ips(addresses: Iterable[str], own: Collection[str]) -> frozenset[str]:
-    """Normalize IP addresses, and add LOCAL if any is loopback, a wildcard or in `own`."""
+    """Normalize IP addresses for comparison. Add the marker `LOCAL` if any is loopback, a wildcard or in `own`."""
     ips = set()
     for text in addresses:
         ip = ip_address(text.partition("%")[0])

@@ -58,15 +58,13 @@ LOGGED: dict[type[Transition], Callable[[Any], str]] = {
 
 
 class _SnapshotResult(NamedTuple):
-    """The snapshot thread's result: a snapshot or an error."""
-
     snapshot: Snapshot | None
     error: Exception | None
     took_s: float
 
 
 class Driver:
-    """Runs `server` on its own thread from `start` to `stop`; calls `on_failure` when the thread dies of an error."""
+    """The thread that runs `server` and does its disk and network I/O. It calls `on_failure` if it dies of an error."""
 
     def __init__(
         self,
@@ -231,7 +229,7 @@ class Driver:
         self._running = not output.ended
 
     def _wait(self) -> Iterable[Item]:
-        """Return the next round's items, waiting at most until the server's deadline."""
+        """Wait for messages, requests or other input, at most until the server's next timer, and return them."""
         postponed, self._postponed = self._postponed, []
         self._round_items = postponed + self._drain(0.0 if self._compacting or postponed else self._until_due())
         if self._should_await_more_requests():
@@ -245,7 +243,6 @@ class Driver:
         return self.status.role is Role.LEADER and has_requests and uncommitted >= GROUP_COMMIT_ENTRIES
 
     def _until_due(self) -> float | None:
-        """Return the seconds until the server's deadline, or None if it has none."""
         deadline_s = self._server.deadline
         return None if deadline_s == math.inf else max(0.0, deadline_s - time.monotonic())
 
@@ -258,7 +255,7 @@ class Driver:
         return [item for item in items if item is not None]
 
     def _fail_round_requests(self) -> None:
-        """Fail the requests of an aborted round. Their outcome is unknown."""
+        """Fail the client requests being processed when an error ended the driver's loop. Their outcome is unknown."""
         for item in self._round_items:
             if isinstance(item, IncomingRequest) and not item.to.done():
                 item.to.set_exception(LeadershipLostError("the node failed before the request completed"))

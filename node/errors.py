@@ -19,7 +19,7 @@ class StoppingError(Exception):
 
 
 class NothingToSnapshotError(Exception):
-    """Nothing has been applied yet."""
+    """A snapshot was requested before any log entry was applied."""
 
 
 class ChangeTimeoutError(Exception):

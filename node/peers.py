@@ -24,7 +24,7 @@ def has_configured_address(configuration: Configuration, origin: Origin) -> bool
 
 
 class Peers:
-    """The address book of one server. It only reads `raft`."""
+    """The senders that one server accepts, with their Raft and HTTP addresses. It never modifies `raft`."""
 
     def __init__(self, raft: Raft) -> None:
         self._raft = raft
@@ -44,7 +44,7 @@ class Peers:
         self._origins_changed = True
 
     def admit(self, origin: Origin) -> bool:
-        """Return whether to accept messages from this sender, and if so record its origin."""
+        """Return whether this sender's cluster ID lets us accept its Raft messages. If so, record its addresses."""
         known = self.cluster_id()
         if not admits(self._raft.configuration, known, origin.sender, origin.cluster_id):
             return False
@@ -58,10 +58,10 @@ class Peers:
         return True
 
     def note_unlisted_leader(self, origin: Origin, messages: Iterable[AnyMessage]) -> bool:
-        """Record the origin of a leader that does not match this node's configuration. Return whether it is new.
+        """Record a sender's addresses if `messages` show that it is the current leader. Return whether they are new.
 
-        Winning the election proves its identity. Its address may be spelled differently, or our log may predate its
-        join.
+        This is for senders that do not match our configuration: the address may be spelled differently, or our log may
+        predate the join. Winning the election proves the sender's identity.
         """
         term = self._raft.current_term
         if origin != self._unlisted_leader and any(type(m) in FROM_LEADERS and m.term == term for m in messages):
@@ -94,5 +94,5 @@ class Peers:
         self.http_addresses = {name: origin.http_address for name, origin in trusted.items()}
 
     def cluster_id(self) -> str:
-        """Return the configured cluster ID or, until there is one, the first ID received."""
+        """Return the cluster ID from the Raft configuration or, until there is one, the first ID that a peer sent."""
         return self._raft.configuration.cluster_id or self._learned_cluster_id

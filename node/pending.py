@@ -22,7 +22,7 @@ class _Proposal(NamedTuple):
 
 
 class Pending:
-    """A server's pending writes and reads. `to` is an opaque client handle."""
+    """The client writes and reads that await a response. In all methods, `to` is an opaque handle for the client."""
 
     def __init__(self) -> None:
         self._proposals: dict[int, _Proposal] = {}
@@ -71,7 +71,7 @@ class Pending:
         self.reads.append((index, read, to))
 
     def confirm(self, reads: Iterable[ReadReady]) -> None:
-        """Queue confirmed reads until their index is applied, and fail the unconfirmed ones."""
+        """Queue ReadIndex reads until their index is applied, or fail them if leadership could not be confirmed."""
         for ready in reads:
             read, to = self._confirmations.pop(ready.ticket)
             if ready.index is None:
@@ -109,7 +109,7 @@ class Pending:
         self.reads = [waiting for waiting in self.reads if waiting[1].consistency is Consistency.DEFAULT]
 
     def interrupt(self, to: Any) -> None:
-        """Fail a request at shutdown. Its outcome is unknown."""
+        """Respond to the client `to` that the node is going down, and that its request may or may not take effect."""
         error = LeadershipLostError("the node went down before the request completed; it may or may not take effect")
         self.refuse(to, error)
 

@@ -1,4 +1,4 @@
-"""The input and output of one round of `node.server.Server`."""
+"""The input and output of a round: one iteration of the server's loop, which handles input, persists and responds."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from node.status import Status
 
 
 class Delivery(Protocol):
-    """Messages from one server to another."""
+    """A batch of Raft messages received from one peer, with that peer's identity and addresses."""
 
     @property
     def origin(self) -> Origin: ...
@@ -26,7 +26,7 @@ class Delivery(Protocol):
 
 
 class IncomingRequest(NamedTuple):
-    """A client request. `to` is an opaque handle that is returned in the response."""
+    """A client request as input to the server. `to` is an opaque client handle, which the response carries back."""
 
     request: ClientRequest
     to: Any
@@ -58,7 +58,7 @@ Item = Delivery | IncomingRequest | ConnectionChanged | PeerUnreachable | Bootst
 
 
 class RoundOutput(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """The output of a persisted round. The caller must handle the fields in order."""
+    """The server's output after one iteration of its loop is persisted. The caller must handle the fields in order."""
 
     trace: Sequence[Transition] = ()
     """Records to write first, so that the trace covers everything a killed node did."""

@@ -75,10 +75,10 @@ LEASE_STEP = 1 / 2
 
 
 class Server:
-    """A Raft core, its state machine and its pending requests.
+    """A complete node without I/O: a Raft core, its state machine and its pending client requests.
 
-    `machine` must be up to date with `raft.last_applied`. Observers may read both but not modify them. `process`
-    identifies the incarnation.
+    `machine` must be up to date with `raft.last_applied`. Other code may read both but not modify them. `process` is
+    the process ID to record in the trace.
     """
 
     __slots__ = (
@@ -198,7 +198,7 @@ class Server:
         return RoundOutput(trace=trace, status=self.status, messages=messages)
 
     def saved(self, now: float, stored: Snapshot | None = None) -> RoundOutput:
-        """Finish the round once its effects are durable. `stored` is the on-disk copy of its snapshot, if any."""
+        """Apply commits and return the output once `step`'s effects are durable. `stored` is their on-disk snapshot."""
         effects = self._unsaved_effects
         assert effects is not None, "saved() called with nothing to save"
         self._unsaved_effects = None
@@ -355,7 +355,7 @@ class Server:
         self._polling = bool(self._changes or self._shutdown_transfer)
 
     def _poll_shutdown_transfer(self, transfer: Change, now: float) -> None:
-        """Advance the shutdown transfer, after any client-requested one, and stop when it ends.
+        """Advance the leadership transfer that precedes shutdown, then stop. A client's own transfer goes first.
 
         No client waits for it, so it gets a throwaway `Pending`. A failed transfer takes one election timeout.
         """
@@ -430,7 +430,7 @@ class Server:
         self._leading = leads
 
     def _note_lease(self, now: float) -> None:
-        """Trace the lease if it has grown by a full step, or shrunk because the voters changed."""
+        """Trace the leader's lease if it has grown by `_lease_step_s`, or shrunk because the voters changed."""
         until_s, noted_s = self.raft.lease_until_s, self._lease_s
         if until_s < noted_s or (until_s > noted_s and until_s - noted_s >= self._lease_step_s):
             self._lease_s = until_s

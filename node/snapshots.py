@@ -30,7 +30,7 @@ class SnapshotPolicy:
 
 
 class SnapshotDraft(NamedTuple):
-    """A snapshot to be written. Any thread may encode its content."""
+    """A copy of the state machine that is yet to be written as a snapshot. Any thread may encode its content."""
 
     meta: SnapshotMeta
     content: FrozenState
@@ -45,7 +45,7 @@ class SnapshotWritten(NamedTuple):
 
 
 class Snapshots:
-    """One server's snapshot scheduler. `machine` must be up to date with `raft.last_applied`."""
+    """Decides when a server takes snapshots and compacts its log. `machine` must have applied `raft.last_applied`."""
 
     def __init__(self, raft: Raft, machine: StateMachine, policy: SnapshotPolicy, pending: Pending, now: float) -> None:
         self._raft = raft
@@ -67,12 +67,12 @@ class Snapshots:
         return self._raft.snapshot.meta.index if self._raft.snapshot else 0
 
     def request(self, to: Any) -> None:
-        """Request a snapshot of the current state for the client `to`."""
+        """Schedule a snapshot at a client's request. The client `to` gets its response once the snapshot is durable."""
         self._queued.append(to)
         self.deadline = -math.inf
 
     def note_applied(self) -> None:
-        """Schedule a threshold check after new entries were applied."""
+        """Schedule an immediate check of whether enough entries have been applied for a new snapshot."""
         self.deadline = -math.inf
 
     def begin(self, now: float) -> SnapshotDraft | None:
@@ -123,5 +123,5 @@ class Snapshots:
 
 
 def first_to_keep(written: SnapshotWritten, trailing_logs: int) -> int:
-    """Return the first index to keep, allowing for both the fallback snapshot and `trailing_logs`."""
+    """Return the first log index to keep: all entries after the oldest snapshot, and at least `trailing_logs`."""
     return max(0, min(written.fallback_index, written.snapshot.meta.index - trailing_logs)) + 1

@@ -29,7 +29,7 @@ class RedirectTarget(NamedTuple):
 
 
 class Status(msgspec.Struct, frozen=True):
-    """A node's state at the end of a `node.server` round."""
+    """An immutable copy of a node's Raft state, such as its role, term and indexes, for the HTTP threads to read."""
 
     node_id: str
     role: Role

@@ -22,7 +22,7 @@ TIME_FIELDS = ("at_s", "until_s")
 
 
 class Trace:
-    """A writer that appends records to `file`, if given, with times relative to `zero_s`. Raises OSError on failure."""
+    """Appends a node's state changes to `file`, if given, as JSON lines timed from `zero_s`. Raises OSError."""
 
     def __init__(self, file: Path | None, zero_s: float = 0.0) -> None:
         self._encode = msgspec.json.Encoder().encode

@@ -65,11 +65,12 @@ log = logging.getLogger(__name__)
 
 
 class Transport:
-    """The senders for all peers.
+    """Sends Raft messages to peers without blocking, through one queue and thread per peer.
 
-    `envelope` wraps a batch, and `dial` maps advertised to dialled addresses. `hint(peer)` is called when a connection
-    breaks or is restored, and `lost(peer)` when the peer appears dead; both may be called on any thread. A connection
-    is stable if it lasted `stable_after_s`, or if it got a response and the last hint is at least that old.
+    `envelope` adds this node's identity to a batch, and `dial` maps advertised to dialled addresses. `hint(peer)` is
+    called when a stable connection breaks or the peer is back, and `lost(peer)` when the peer appears dead; both may be
+    called on any thread. A connection is stable if it lasted `stable_after_s`, or if it got a response and the last
+    call of `hint` is at least that old.
     """
 
     def __init__(
@@ -195,7 +196,7 @@ class PeerSender:
             self._connection.close()
 
     def _deliver(self, first: AnyMessage) -> None:
-        """Send `first`, batched with the messages that queue up until the next request is due."""
+        """Send `first` in one HTTP request with the messages that queue up while the sender waits for a slow peer."""
         connection = self._await_turn()
         if connection is None:
             return
@@ -214,7 +215,7 @@ class PeerSender:
             self._count_sent(len(batch))
 
     def _await_turn(self) -> _Connection | None:
-        """Wait until a request is due and return the connection, reconnecting if needed. Return None on failure."""
+        """Wait until rate limiting allows a request, and return an open connection, or None if connecting fails."""
         if self._connection is not None:
             self._connection.await_turn()
         if self._closing.is_set():
@@ -247,7 +248,6 @@ class PeerSender:
         return [message for message in batch if message is not None]
 
     def _drop_queued(self) -> int:
-        """Empty the queue and return the number of messages dropped."""
         dropped = 0
         with suppress(queue.Empty):
             while True:
@@ -271,10 +271,10 @@ class PeerSender:
             log.warning("%s is not dialled: %s", self._peer, error)
 
     def _on_end(self, age_s: float, *, answered: bool) -> None:
-        """Handle the end of a connection.
+        """Drop the queued messages when a connection ends, and notify Raft if it should resend or the peer seems dead.
 
-        The queue is emptied before the hint, or the message prompted by the hint would be dropped too. Only a response
-        proves that the peer is alive, since a proxy also accepts connections for a dead one.
+        The queue is emptied first, or the message that Raft resends would be dropped too. Only a response proves that
+        the peer is alive, since a proxy also accepts connections for a dead one.
         """
         if self._closing.is_set():
             return
@@ -361,13 +361,13 @@ class _Connection:
         threading.Thread(target=self._read_responses, name=f"answers-{peer}", daemon=True).start()
 
     def await_turn(self) -> None:
-        """Wait until the next request is due; returns at once when the connection is closed."""
+        """Delay the next request while the peer is slow to respond. Returns at once if the connection is closed."""
         with self._changed:
             while not self.closed and (due_s := self._due_s()) > (now := time.monotonic()):
                 self._changed.wait(due_s - now)
 
     def _due_s(self) -> float:
-        """Return the earliest time for the next request, assuming no further response arrives."""
+        """Return the earliest time for the next request. The longer the peer is silent, the longer the delay."""
         if not self._in_flight:
             return 0.0
         oldest_s, newest_s = self._in_flight[0][0], self._in_flight[-1][0]

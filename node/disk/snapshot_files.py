@@ -59,7 +59,7 @@ class SnapshotFiles:
 
     @property
     def fallback_index(self) -> int | None:
-        """The index of the oldest snapshot. Falling back to it needs all later entries.
+        """The index of the oldest snapshot. The log after it must be kept, in case newer snapshots are damaged.
 
         None while there are fewer than `retention` snapshots: the node then falls back to replaying the whole log.
         """

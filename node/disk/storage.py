@@ -153,7 +153,7 @@ class Storage:
         return self._base().after if fallback is None else fallback
 
     def compact(self, first_kept: int, *, at_most: int) -> bool:
-        """Delete up to `at_most` entries before `first_kept`, and return whether more remain."""
+        """Delete up to `at_most` log entries before index `first_kept`, and return whether more are left to delete."""
         base = self._base()
         last_deleted = min(first_kept - 1, base.after + at_most)
         if last_deleted <= base.after:

@@ -89,7 +89,10 @@ class Value(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
 
 class Result(msgspec.Struct, frozen=True):
-    """A command's result. `modify_index` is the log index (DONE), the key's version (non-batch CONFLICT), or 0."""
+    """The result of applying a write to the store.
+
+    `modify_index` is the write's log index on success, the key's version after a failed single-key CAS, and else 0.
+    """
 
     status: Decision
     modify_index: int

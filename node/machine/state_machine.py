@@ -42,13 +42,13 @@ _SESSIONS = msgspec.json.Decoder(list[tuple[str, Session]])
 
 @dataclass(frozen=True)
 class FrozenState:
-    """A point-in-time copy of the state."""
+    """A point-in-time copy of the key-value store and the log digest: the content of a snapshot."""
 
     store: KeyValueStore
     digest: bytes
 
     def lines(self) -> Iterator[bytes]:
-        """Yield the snapshot's lines. Deterministic, and safe while the state machine keeps running."""
+        """Serialize the state as JSON lines. Deterministic, and safe while the state machine keeps running."""
         values, sessions = self.store.items(), self.store.sessions()
         yield msgspec.json.encode(SnapshotHeader(FORMAT, self.digest.hex(), len(values), len(sessions))) + b"\n"
         yield from _encode_rows(values)
@@ -78,7 +78,7 @@ class FrozenState:
 
 
 class StateMachine:
-    """The applied state of one server. Other threads may only read `store`."""
+    """A server's key-value store, with a digest of the applied log entries. Other threads may only read `store`."""
 
     def __init__(self, store: type[KeyValueStore] = KeyValueStore) -> None:
         self.store = store()

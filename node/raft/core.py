@@ -1,4 +1,4 @@
-"""The public interface of the Raft core. The package docstring lists the caller's obligations."""
+"""`Raft`, the public class of the I/O-free Raft algorithm. `node.raft` lists the rules that its caller must follow."""
 
 from __future__ import annotations
 
@@ -110,7 +110,7 @@ class Raft(Following, Leading):
 
     @property
     def next_keepalive_s(self) -> float:
-        """The time at which `keepalives` is next due if no message arrives."""
+        """The time at which a leader that is waiting for an fsync must next call `keepalives` to send heartbeats."""
         return self._last_keepalive_s + self.timing.heartbeat_interval_s if self.role is LEADER else NEVER
 
     def propose(self, data: bytes, now: float) -> LogPosition:

@@ -1,4 +1,4 @@
-"""The output of a Raft step."""
+"""The work that the Raft core leaves to its caller: state to persist, messages to send and entries to apply."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class ReadReady(msgspec.Struct, frozen=True):
 
 
 class Effects(msgspec.Struct, frozen=True, kw_only=True):
-    """The work that the caller must do, in field order except for `messages_before_fsync`."""
+    """The Raft core's output to persist, send and apply, in field order. Only `messages_before_fsync` may go first."""
 
     hard_state: HardState | None = None
     snapshot: Snapshot | None = None
@@ -63,7 +63,7 @@ NOTHING = Effects()
 
 
 class PendingEffects(msgspec.Struct):
-    """Effects accumulated since the last `take_effects`."""
+    """The Raft core's buffer of unsaved changes, outgoing messages and other output, emptied by `Raft.take_effects`."""
 
     hard_state: bool = False
     snapshot: Snapshot | None = None
@@ -74,7 +74,7 @@ class PendingEffects(msgspec.Struct):
 
     @property
     def quiet(self) -> bool:
-        """Whether only messages are pending. A snapshot always comes with a transition."""
+        """Whether there is nothing to persist, trace or serve. A snapshot is covered, since it is always traced."""
         return not (self.transitions or self.reads or self.hard_state or self.first_unsaved is not None)
 
     def mark_unsaved(self, index: int) -> None:

@@ -33,7 +33,7 @@ from node.raft.transitions import (
 
 
 class Elections(Rules):
-    """The layer that campaigns, votes and steps down."""
+    """The base class of `Raft` that changes roles: it campaigns, votes and steps down."""
 
     __slots__ = ()
 
@@ -64,7 +64,7 @@ class Elections(Rules):
             self._reads = []
 
     def _end_of_leadership(self, term: int, by: str | None) -> RoleChanged:
-        """Return the transition that ends this leadership.
+        """Return the trace record of when and why this leader steps down. `by` is the sender of a higher term.
 
         A paused leader may see a higher term before it checks its lease. An expired lease still counts as the cause.
         """
@@ -151,7 +151,7 @@ class Elections(Rules):
         self._note_lease(leader, self.current_term, self._now + CLOCK_RATIO * lease_s)
 
     def _note_lease(self, leader: str | None, term: int, until_s: float) -> None:
-        """Record a lease, unless a later one is already recorded for `leader`."""
+        """Record that `leader` (None if unknown) may hold a lease until `until_s`, unless it has a later one."""
         lease = Lease(term, until_s)
         if lease >= self._leases.get(leader, NO_LEASE):
             self._leases[leader] = lease
@@ -163,11 +163,11 @@ class Elections(Rules):
             self._serves_from_s = self._former_leases_end_s()
 
     def _end_leases_before(self, term: int) -> None:
-        """Drop all leases before `term`. Safe in a transfer: the old leader already waited for them to expire."""
+        """Drop leader leases from before `term`. Safe in a leadership transfer, as the old leader waited them out."""
         self._leases = {name: lease for name, lease in self._leases.items() if lease.term >= term}
 
     def _suspect(self) -> None:
-        """Suspect the leader: schedule our turn to campaign and reconsider the vote requests we rejected."""
+        """Assume that the leader failed: schedule our turn to campaign, and reconsider rejected vote requests."""
         self._suspects = True
         self._election_due_s = self._now + self.timing.turn_s * self._campaign_position(self.id)
         refused, self._refused = self._refused, {}
@@ -322,7 +322,7 @@ class Elections(Rules):
         )
 
     def _promises_besides(self, candidate: str) -> tuple[RemainingLease, ...]:
-        """Return the unexpired leases of all servers except the candidate."""
+        """Return other servers' unexpired leader leases to send with our vote, so that `candidate` waits them out."""
         return tuple(
             RemainingLease(name, lease.term, lease.until_s - self._now)
             for name, lease in self._leases.items()

@@ -162,10 +162,10 @@ class Leading(Elections):
         self._answer_reads()
 
     def _is_behind(self, progress: Progress, response: AppendEntriesResponse) -> bool:
-        """Return whether a rejection is current and requires lowering `next_index`.
+        """Return whether a rejected AppendEntries requires lowering the follower's `next_index`.
 
-        It is stale if the follower has since acknowledged that index, or if the request predates the last probe. A
-        healed link can deliver hundreds of stale rejections, and each would resend the same entries.
+        A rejection is stale if the follower has since acknowledged that index, or if the request predates the last
+        reset of `next_index`. A healed link can deliver hundreds of these, and each would resend the same entries.
         """
         is_current = response.prev_log_index > progress.match_index and response.sent_at_s >= progress.probing_since_s
         return is_current and progress.sending is None

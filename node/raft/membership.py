@@ -107,7 +107,7 @@ class Memberships:
             self.note(entry)
 
     def _refresh(self) -> None:
-        """Cache the values that every step reads."""
+        """Cache the latest configuration with its index, voters and learners, which Raft reads at every step."""
         self.index, self.current = self._by_index[-1]
         self.voters = self.current.voters
         self.promotable = tuple(server for server in self.current.servers if server.suffrage is Suffrage.STAGING)
@@ -122,7 +122,7 @@ class Memberships:
         return [configuration for entry_index, configuration in self._by_index if entry_index >= start]
 
     def names_since(self, index: int) -> list[str]:
-        """Return the distinct members of the configurations in `since(index)`."""
+        """Return the names of all servers that are members at log index `index` or in any later configuration."""
         return list(dict.fromkeys(name for configuration in self.since(index) for name in configuration.names))
 
     def may_vote(self, name: str, committed: int) -> bool:
@@ -130,7 +130,7 @@ class Memberships:
         return any(name in configuration.voters for configuration in self.since(committed))
 
     def note(self, entry: Entry) -> bool:
-        """Record an appended entry and return whether the configuration changed."""
+        """Adopt the configuration in a newly appended log entry, if it has one, and return whether it does."""
         if entry.kind is not EntryKind.CONFIGURATION:
             return False
         self._by_index.append((entry.index, Configuration.from_entry(entry)))

@@ -58,7 +58,7 @@ class Progress:
 
     @property
     def successor_rank(self) -> tuple[int, float]:
-        """Sort key for choosing a successor; higher is better."""
+        """The sort key for choosing a leadership transfer's target. The most up-to-date follower ranks highest."""
         return (self.match_index, self.acked_sent_at_s)
 
     def probe_from(self, index: int, now: float) -> None:
@@ -69,7 +69,7 @@ class Progress:
         self.sending = None
 
     def send_again(self, first_index: int, now: float) -> None:
-        """Treat in-flight entries as lost and probe again after `match_index`, but not before `first_index`."""
+        """Treat pipelined entries as lost, and rewind `next_index` to resend them, but not below `first_index`."""
         if not self.probing and self.sending is None:
             self.probe_from(max(self.match_index + 1, first_index), now)
 

@@ -27,7 +27,7 @@ from node.raft.transitions import (
 
 
 class Rules(State):
-    """The layer that evaluates the safety rules on `State`."""
+    """The base class of `Raft` with its safety rules, one per method, so that a seeded bug can override just one."""
 
     __slots__ = ()
 
@@ -114,7 +114,7 @@ class Rules(State):
         return quorum.has_majority(self._votes, self._memberships.voters)
 
     def _hard_state(self) -> HardState:
-        """Persist the term and the vote, so that a restarted server cannot vote twice (Figure 2)."""
+        """Return the term and the vote to persist, so that a restarted server cannot vote twice (Figure 2)."""
         return HardState(self.current_term, self.voted_for)
 
     def _lease_base_s(self, sent_at_s: float) -> float:
@@ -122,7 +122,7 @@ class Rules(State):
         return sent_at_s
 
     def _lease_holds(self) -> bool:
-        """Stop leading when the lease expires, since another leader may exist by then (thesis 6.2)."""
+        """Return whether this leader's lease is still valid. After that, another leader may exist (thesis 6.2)."""
         return self._now < self._lease_expiry_s
 
     def _former_leases_end_s(self) -> float:
@@ -142,7 +142,7 @@ class Rules(State):
         return max(self.commit_index, self._first_index_of_term)
 
     def _is_confirmed(self, read: PendingRead) -> bool:
-        """Require a majority to acknowledge a message sent after the read arrived (thesis 6.4, step 3)."""
+        """Return whether a majority has confirmed our leadership since the read arrived (thesis 6.4, step 3)."""
         return read.requested_at_s <= self._majority_acked_s()
 
     def _may_install(self, chunk: InstallSnapshot) -> bool:

@@ -36,7 +36,7 @@ class Timing:
 
     @property
     def pre_vote_hold_s(self) -> float:
-        """The time for which a granted pre-vote excludes other candidates."""
+        """The time for which a voter that granted a pre-vote rejects other candidates, to avoid split votes."""
         return 3 * self.turn_s
 
     @property

@@ -52,7 +52,7 @@ class PendingTransfer:
 
 
 class Lease(msgspec.Struct, frozen=True, order=True):
-    """A server's latest lease. One from a later term supersedes earlier ones."""
+    """The time until which a server may act as leader of `term`. A later term's lease supersedes earlier ones."""
 
     term: int
     until_s: float
@@ -233,7 +233,7 @@ class State:
         return max(confirmed_s + self.timing.leader_lease_timeout_s, self._members_changed_s)
 
     def _majority_acked_s(self) -> float:
-        """Return the latest send time that a majority has acknowledged."""
+        """Return when this leader sent the latest request that a majority acknowledged. Its lease starts then."""
         if self._confirmed_cache is None:
             send_times = {name: progress.acked_sent_at_s for name, progress in self._progress.items()}
             send_times[self.id] = NEVER

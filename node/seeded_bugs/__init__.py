@@ -24,7 +24,7 @@ from node.server import Server
 
 
 class Parts(NamedTuple):
-    """The classes that make up a node. The defaults are the correct implementations."""
+    """The classes of a node that a seeded bug can replace. The defaults are the correct implementations."""
 
     raft: type[Raft] = Raft
     server: type[Server] = Server
@@ -48,7 +48,7 @@ def _module(name: str) -> ModuleType:
 
 
 def load(name: str | None) -> Parts:
-    """Return a node's parts with this seeded bug, or the correct parts for None.
+    """Return the classes from which to build a node with the seeded bug `name`, or a correct node for None.
 
     Raises LookupError for an unknown name.
     """

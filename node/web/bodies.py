@@ -19,7 +19,7 @@ Items = Annotated[dict[Key, str], msgspec.Meta(min_length=1, max_length=MAX_KEYS
 
 
 def check_session(client_id: str, sequence: int) -> None:
-    """Raise ValueError if invalid. A sequence needs a client ID, or all anonymous clients would share one session."""
+    """Raise ValueError if `client_id` is too long, or is missing with a `sequence`: deduplication needs both."""
     if len(client_id) > MAX_CLIENT_ID:
         raise ValueError(f"client_id is longer than {MAX_CLIENT_ID} characters")
     if sequence and not client_id:
@@ -51,13 +51,13 @@ class PutBody(WriteBody, kw_only=True):
 
 
 class BatchGetBody(msgspec.Struct):
-    """{"keys": ["a", "b"]}"""
+    """The request body of a batch read: {"keys": ["a", "b"]}."""
 
     keys: Keys
 
 
 class BatchSetBody(BatchBody, kw_only=True):
-    """{"items": {"a": "1", "b": "2"}}, with "flags": {"a": 7} for keys that have flags."""
+    """The request body of a batch write: {"items": {"a": "1", "b": "2"}}, optionally with "flags": {"a": 7}."""
 
     VERB: ClassVar[str] = "set"
     items: Items
@@ -72,7 +72,7 @@ class BatchSetBody(BatchBody, kw_only=True):
 
 
 class BatchSetCasBody(BatchSetBody, kw_only=True):
-    """A batch set plus "expected_indices": {"a": 0, "b": 17}, each a modify_index or 0 for "must not exist"."""
+    """The body of a batch CAS write. "expected_indices" has each key's modify_index, or 0 for "must not exist"."""
 
     expected_indices: dict[Key, Index]
 
@@ -88,7 +88,7 @@ class BatchSetCasBody(BatchSetBody, kw_only=True):
 
 
 class BatchDeleteBody(BatchBody, kw_only=True):
-    """{"keys": ["a", "b"]}"""
+    """The request body of a batch delete: {"keys": ["a", "b"]}."""
 
     VERB: ClassVar[str] = "deleted"
     keys: Keys
@@ -103,7 +103,7 @@ class BatchDeleteBody(BatchBody, kw_only=True):
 
 
 class BatchDeleteCasBody(BatchDeleteBody, kw_only=True):
-    """A batch delete plus "expected_indices": {"a": 17, "b": 18}."""
+    """The body of a conditional batch delete. "expected_indices" has the modify_index that each key must have."""
 
     expected_indices: dict[Key, Index]
 

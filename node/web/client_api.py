@@ -50,7 +50,7 @@ def client_app(
     *,
     hosts: frozenset[str] = frozenset(),
 ) -> Flask:
-    """Create the client API. `identify` checks joining nodes. Without a cluster, /cluster/* returns 503."""
+    """Create the Flask app for clients. `identify` fetches a joining node's IDs. Standalone, /cluster/* returns 503."""
     app = new_app("konsul", hosts=hosts)
     driver = backend if isinstance(backend, Driver) else None
     serve = partial(_serve, backend, driver, store, identify, _AdmissionControl())
@@ -83,7 +83,7 @@ class _AdmissionControl:
 
     @contextmanager
     def slot(self) -> Iterator[None]:
-        """Hold a slot during the block. Waits for one while the cluster makes progress, or else raises ApiError."""
+        """Count a request as pending in the block. At the limit, wait, and raise ApiError if none completes soon."""
         while not self._slots.acquire(timeout=self._until_stalled_s()):
             if self._until_stalled_s() == 0:
                 raise ApiError(BUSY.status, BUSY.name, f"{MAX_PENDING} requests are already pending; try again later")

@@ -12,7 +12,7 @@ from node.web.replies import NO_LEADER, NOT_CLUSTERED, Reply, raft_address
 
 
 def leader(status: Status | None, now: float) -> Reply:
-    """GET /cluster/leader; `status` is None without a cluster."""
+    """Reply to GET /cluster/leader with the leader's ID and Raft address. `status` is None without a cluster."""
     if status is None:
         return NOT_CLUSTERED
     leader = status.leader_at(now)
@@ -23,7 +23,7 @@ def leader(status: Status | None, now: float) -> Reply:
 
 
 def peers(status: Status | None, now: float) -> Reply:
-    """GET /cluster/peers"""
+    """Reply to GET /cluster/peers with the cluster's members. `status` is None without a cluster."""
     if status is None:
         return NOT_CLUSTERED
     members = _peers(status)
@@ -43,7 +43,7 @@ def ready(status: Status | None, now: float) -> Reply:
 
 
 def status_body(status: Status, messages_sent: Mapping[str, int], now: float) -> dict[str, object]:
-    """GET /cluster/status"""
+    """Return the JSON body for GET /cluster/status: the node's role, leader, peers, log indexes and statistics."""
     leader = status.leader_at(now)
     return {
         "node_id": status.node_id,

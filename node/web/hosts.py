@@ -29,7 +29,7 @@ class Refusal(NamedTuple):
 
 
 def check_headers(host: str | None, origin: str | None, allowed: frozenset[str]) -> Refusal | None:
-    """Return the reason to reject a request with these headers, or None. `allowed` comes from `normalize_hosts`."""
+    """Return a refusal if Host or Origin names neither loopback nor one of the normalized `allowed` hosts."""
     if host is not None:
         host_match = _HOST.fullmatch(host)
         if host_match is None:

@@ -80,7 +80,7 @@ def invalid_body(error: Exception) -> ApiError:
 
 
 def early_reply(request: HttpRequest, client_request: ClientRequest, status: Status | None, now: float) -> Reply | None:
-    """Return a rejection or redirect, or None if the request may go to the server.
+    """Return an error or a redirect to the leader if this node cannot serve the request, or else None.
 
     `status` is None without a cluster.
     """
