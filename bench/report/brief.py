@@ -79,7 +79,7 @@ def early_brief(folder: Path, evidence: Evidence, result: CheckResult) -> str:
 
 
 def _explanation(view: RunView, results: Sequence[CheckResult]) -> Explanation | None:
-    """Return the run's explanation if it matches one of `results`, or else explain the first. None if no violation."""
+    """Return the events that led to one of `results`, preferably the worst. None if the run has no violation."""
     if view.explanation is None:
         return None
     if signature(view.explanation.result) in map(signature, results):

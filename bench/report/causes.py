@@ -86,7 +86,7 @@ def explain(result: CheckResult, evidence: Evidence, end_s: float) -> Explanatio
 
 
 def _failed_starts(evidence: Evidence) -> Iterator[Event]:
-    """Yield the starts of nodes that exited before they could trace them."""
+    """Yield a "started" event for each node process that exited before it wrote any trace record."""
     started_s: dict[str, float] = {}
     for record in evidence.timeline:
         if isinstance(record, Started):
@@ -147,7 +147,7 @@ def _violation_event(result: CheckResult, at_s: float) -> Event:
 
 
 def _with_essentials(result: CheckResult, evidence: Evidence, events: list[Event], at_s: float) -> list[Event]:
-    """For a failed test, flag the last two elections and the starts of faults active at `at_s` as always shown.
+    """For a failed test, mark events to always show: the last two elections and the starts of faults active at `at_s`.
 
     A wait fails only at its timeout, which can be long after both.
     """
@@ -163,7 +163,7 @@ def _with_essentials(result: CheckResult, evidence: Evidence, events: list[Event
 
 
 def _relevant(result: CheckResult, events: Sequence[Event]) -> Iterator[Event]:
-    """Yield the events about the violation's terms and log indexes, the preceding election, and those always shown."""
+    """Select the events that explain a violation: mainly those of its terms, log indexes and preceding election."""
     terms = set(result.terms)
     latest_terms = {node: max(event.terms) for event in events if event.terms for node in event.who}
     terms.update(latest_terms[node] for node in result.nodes if node in latest_terms)

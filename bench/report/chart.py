@@ -44,10 +44,10 @@ def chart_of(
     from_s: float = 0.0,
     now_s: float | None = None,
 ) -> Chart:
-    """Build the chart for the evidence since `from_s`.
+    """Build the timeline chart of a run's roles, faults, client operations and violations, from `from_s` on.
 
-    `final_burst_s` is the period that led to the first violation. The chart zooms to it if no operation is cited.
-    `now_s` is the current time of a run in progress, and None for a finished run.
+    `final_burst_s` is the period that led to the first violation. The chart zooms to it unless a violation cites
+    client operations. `now_s` is the current time of a run in progress, and None for a finished run.
     """
     violations = distinct_violations(results)
     pins = [Pin(result.at_s, result.reason) for result in violations if result.at_s is not None]
@@ -139,7 +139,7 @@ def _round_lanes(evidence: Evidence, violation: CheckResult | None) -> list[Lane
 
 
 def _last_active_s(lane: Lane, pins: Sequence[Pin]) -> float:
-    """Return the end of the lane's last fault that began before the first violation, or 0."""
+    """Return a sort key for a chart lane of faults: the latest end of a fault begun by the first violation, or 0."""
     if not pins:
         return 0.0
     return max((span.to_s for span in lane.spans if span.from_s <= pins[0].at_s), default=0.0)

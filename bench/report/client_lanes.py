@@ -46,7 +46,7 @@ class ClientLanes:
         """The remaining operations, in invocation order."""
 
     def lanes(self, individual: Collection[int]) -> Iterator[Lane]:
-        """Yield all lanes. `individual` holds the indexes into `background` to draw individually."""
+        """Yield the clients' chart lanes. `individual` indexes the `background` operations that get their own bars."""
         for op, note in self.cited:
             yield from self._own_lane(op, Group.EVIDENCE, note)
         for op in self.scripted:
@@ -151,14 +151,14 @@ def _format_duration(seconds: float) -> str:
 
 
 def _scripted(operations: Sequence[Operation]) -> list[Operation]:
-    """Return the operations that the test itself presumably sent: those of clients with few. [] if there are many."""
+    """Guess which operations a test sent directly: those of clients that sent few. Return [] if too many match."""
     counts = Counter(op.client for op in operations)
     scripted = [op for op in operations if counts[op.client] <= MAX_LISTED]
     return scripted if len(scripted) <= MAX_OWN_LANES else []
 
 
 def _notes_of_cited(violations: Iterable[CheckResult]) -> dict[tuple[int, float], str]:
-    """Map (client, invocation time) to a note or "", for up to `MAX_OWN_LANES` operations that violations cite."""
+    """Choose the operations in violations that get their own chart lanes. Return {(client, invocation time): note}."""
     notes: dict[tuple[int, float], str] = {}
     for result in violations:
         for cited in reversed(result.operations):  # The last has the wrong response.

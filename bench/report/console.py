@@ -80,7 +80,7 @@ def write_report(folder: Path) -> None:
 
 
 def _coloured(text: str) -> Text:
-    """Colour a leading verdict. Markup would drop a backslash before a bracket, even if it is escaped."""
+    """Colour the first word if it is a verdict. Avoids rich markup, which would drop a backslash before a bracket."""
     word = text.partition(" ")[0]
     colour = VERDICT_COLOURS[Verdict(word)] if word in set(Verdict) else ""
     return Text.assemble((word, colour), text.removeprefix(word))
@@ -176,7 +176,7 @@ def _role_of(row: Mapping[str, Any]) -> str:
 
 @dataclass(frozen=True)
 class _Links:
-    """The link matrix, fitted to the terminal."""
+    """A rich renderable that shows the partition and a matrix of other link faults, fitted to the terminal's width."""
 
     status: Mapping[str, Any]
 

@@ -170,7 +170,7 @@ class _Drawing:
         yield f"{legend}</svg>"
 
     def position(self, at_s: float) -> float:
-        """Return the x of a time. Beyond its ends, the axis continues at the scale of its first or last part."""
+        """Return the x coordinate of a time. Times outside the axis are extrapolated from its first or last segment."""
         after = bisect.bisect(self.axis, (at_s,), lo=1, hi=len(self.axis) - 1)
         (since_s, left), (until_s, right) = self.axis[after - 1 : after + 1]
         return left + (at_s - since_s) / (until_s - since_s) * (right - left)
@@ -360,7 +360,7 @@ class _Drawing:
             yield self._label(span, top + baseline, free=LANE_STYLES[lane.group].above > 0)
 
     def _label(self, span: Span, y: int, *, free: bool) -> str:
-        """Return the SVG for the span's label, at its start. Unless `free`, a label wider than its span is hidden."""
+        """Return the SVG for a bar's label. A label wider than its bar is hidden, unless `free` lets it overflow."""
         x = self.position(span.from_s)
         width = len(span.label) * CHAR_WIDTH + 6
         left = max(0.0, min(x, WIDTH - width))

@@ -76,7 +76,7 @@ def export(run: StoredRun, folder: Path) -> list[str]:
 
 
 def _export_evidence(view: RunView, folder: Path) -> list[str]:
-    """Write only the report and logs, for a run without a violation or a replay. Return the files' relative paths."""
+    """Export only the report and logs, if the run has no violation or cannot be replayed. Return the file names."""
     names = {view.run.folder.absolute(): "RUN"}
     return _write_files(_with_redacted_log(replace(view, case=None), names), folder, names, {})
 
@@ -96,7 +96,7 @@ def _why_no_replay(run: StoredRun, case: Case | None) -> str:
 
 
 def _portable_view(view: RunView, case: Case | None, system: str, round_file: Path | None) -> RunView:
-    """Return a copy of `view` that refers to the exported `system` and the exported copy of `round_file`."""
+    """Return a copy of `view` that works on another machine: it names the exported system and file of custom rounds."""
     manifest = view.run.manifest
     portable = structs.replace(
         manifest,
@@ -114,7 +114,7 @@ def _with_redacted_log(view: RunView, names: Mapping[Path, str]) -> RunView:
 
 
 def _write_files(view: RunView, folder: Path, names: Mapping[Path, str], extra: Mapping[str, str]) -> list[str]:
-    """Write the `extra` files and the run's report, case and logs, all redacted. Return their relative paths."""
+    """Write the report, case, logs and `extra` files, redacted, and list them. `names` maps paths to placeholders."""
     texts = {**extra, store.REPORT: page.page(view)}
     if view.case:
         texts[store.CASE] = view.case.to_json().decode()
@@ -132,7 +132,7 @@ def _without_applications(text: str, names: Collection[str]) -> str:
 
 
 def _smallest(run: StoredRun) -> tuple[StoredRun, Case | None]:
-    """Return (run, smallest case). The run is a stored one in which the shrunk case failed, or else `run`."""
+    """Return the run and case to export: the shrunk case if there is one, preferably with a run in which it failed."""
     if not (run.folder / store.SMALLEST).exists():
         return run, run.case()
     smallest = case_file.read(run.folder / store.SMALLEST)
@@ -144,7 +144,7 @@ def _smallest(run: StoredRun) -> tuple[StoredRun, Case | None]:
 
 
 def _portable_name(system: SystemSpec) -> tuple[str, list[str]]:
-    """Return the system's name within the export, and the paths at which it expects the user's own builds."""
+    """Return the system's name without local paths, and the paths in the export where custom builds must be placed."""
     name = str(Bundle.of(system).at(SYSTEM))
     paths = dict.fromkeys(BUILD_PATH.findall(name))
     builds = {path: f"build{number}/{Path(path).name}" for number, path in enumerate(paths, 1)}

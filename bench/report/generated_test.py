@@ -73,7 +73,7 @@ def find_source(name: str, runs: Path) -> tuple[StoredRun, Path]:
 
 
 def _best_file(run: StoredRun) -> Path:
-    """Return the path of the run's shrunk case if there is one, or else of its original case, which may be missing."""
+    """Return the file to generate a test from: the run's shrunk case, or else its original one, which may not exist."""
     smallest = run.folder / store.SMALLEST
     return smallest if smallest.exists() else run.folder / store.CASE
 
@@ -200,7 +200,7 @@ def _test_name(violation: CheckResult | None) -> str:
 
 
 def _marker(case: Case, manifest: Manifest, settings: Settings) -> dict[str, object]:
-    """Return the arguments of the `cluster` marker. None stands for the default."""
+    """Return the arguments of `@pytest.mark.cluster` that recreate the run's cluster. None stands for the default."""
     # In `settings`, a timeout scale of 1 stands for the system's own, so the marker must have an explicit 1.
     timeout_scale = 1 if manifest.timeout_scale == 1 else None
     return {

@@ -66,7 +66,7 @@ def _marks(uses: Iterable[LinkUse]) -> Iterator[Mark]:
 def _spans(
     link: Link, amounts: Iterable[tuple[LinkUse, int]], kind: str, unit: str, longest_s: float
 ) -> Iterator[Span]:
-    """Yield chart bars that sum a link's consecutive non-zero samples, merging up to `longest_s` into one bar.
+    """Yield chart bars of a link's traffic. Adjacent non-zero samples are summed into bars of up to `longest_s`.
 
     Each amount counts `unit`, such as "byte". `kind` is the bars' CSS class.
     """
@@ -108,7 +108,7 @@ def _silences(evidence: Evidence, since_s: float, at_s: float) -> Iterator[str]:
 
 
 def _dead_connections(evidence: Evidence, at_s: float) -> Iterator[str]:
-    """Describe the connections still open at `at_s` from before their target's power loss, which closes none."""
+    """Describe half-open connections at `at_s`: their target lost power, and their source has not closed them yet."""
     lost_s = {period.target: period.since_s for period in periods_of(evidence, PowerLoss) if period.until_s < at_s}
     for link, uses in _uses(evidence, 0.0, at_s).items():
         if link.target in lost_s:

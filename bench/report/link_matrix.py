@@ -28,7 +28,7 @@ def groups_of(nodes: Sequence[str], cut: Collection[Link]) -> tuple[tuple[str, .
 
 
 def link_label(state: LinkState, *, bypassed: bool = False) -> list[str]:
-    """Return a short label for each of the link's faults, the cut first."""
+    """Return a short label for each of the link's faults, such as "50±10ms". A disconnection is listed first."""
     labels = [CUT_LABELS[state.cut]] if state.cut else []
     labels += [f"{CUT_LABELS[mode]}:{port}" for port, mode in state.port_cuts]
     if state.stranded:

@@ -132,10 +132,10 @@ def _suspected_fault_s(evidence: Evidence, result: CheckResult | None, until_s: 
 
 
 def _new_lines(log: Iterable[LogLine], evidence: Evidence, fault_s: float | None) -> list[NewLine]:
-    """Return one log line for each message pattern first seen after `fault_s`, by severity and then by time.
+    """Return one example of each kind of log message that is new since the fault at `fault_s`, most severe first.
 
-    An error that has followed an earlier fault counts too, because a round may do harm only at its second attempt.
-    Without a fault, every pattern counts, and the latest comes first.
+    A warning or error that first followed an earlier fault counts too, because a fault may do harm only when repeated.
+    If `fault_s` is None, every kind counts, and later lines come first within a severity.
     """
     by_pattern: dict[str, list[LogLine]] = defaultdict(list)
     for line in log:

@@ -66,7 +66,7 @@ def _disturbances(node: str, evidence: Evidence, to_s: float) -> Iterator[Span]:
 
 
 def _layers(spans: Iterable[Span]) -> list[list[Span]]:
-    """Distribute the spans over layers without overlaps."""
+    """Distribute chart bars over as few rows as possible, so that no two bars in a row overlap."""
     layers: list[list[Span]] = []
     for span in sorted(spans, key=lambda span: span.from_s):
         free = next((layer for layer in layers if layer[-1].to_s <= span.from_s), None)
@@ -196,7 +196,7 @@ def _role_changes(records: Iterable[TraceRecord]) -> Iterator[_RoleChange]:
 
 
 def _reported_roles(node: str, evidence: Evidence) -> Iterator[_RoleChange]:
-    """Yield the roles in the node's statuses, unless the system reports no roles at all."""
+    """Yield the roles that the node reported in status responses, or nothing if the system never reports roles."""
     statuses = list(evidence.records(Status))
     if all(status.role == UNKNOWN_ROLE for status in statuses):
         return
@@ -222,7 +222,7 @@ def _operator_marks(node: str, evidence: Evidence, to_s: float) -> Iterator[Mark
 
 
 def _commit_steps(trace: Iterable[TraceRecord], from_s: float, to_s: float) -> Iterator[CommitStep]:
-    """Yield the last commit in each time bucket. Commits before `from_s` fall into the first."""
+    """Yield points for plotting a node's commit index: the last per time bucket, with times clamped to `from_s`."""
     last: dict[int, CommitStep] = {}
     for record in trace:
         if record["event"] == "commit":
@@ -233,7 +233,7 @@ def _commit_steps(trace: Iterable[TraceRecord], from_s: float, to_s: float) -> I
 
 
 def votes(traces: Mapping[str, Iterable[TraceRecord]]) -> Iterator[Message]:
-    """Yield the votes that elected a leader. Traces have no arrival times, so each is drawn as arriving at the win."""
+    """Yield a chart arrow for each vote that elected a leader. Arrivals are not traced, so arrows end at the win."""
     records = [(node, record) for node, trace in traces.items() for record in trace]
     wins = [(node, record) for node, record in records if record["event"] == "role" and record["role"] == "Leader"]
     granted = [(node, record) for node, record in records if record["event"] == "vote" and record["candidate"] != node]

@@ -164,7 +164,7 @@ def styles() -> str:
 
 @cache
 def template(name: str) -> jinja2.Template:
-    """Load the Jinja template `name` of this package, with the globals `style`, `script` and `digest`, its hash."""
+    """Load a Jinja template. Its globals are the report's CSS (`style`), `script`, and the script's hash (`digest`)."""
     script = "\n".join((STATIC / file).read_text(encoding="utf-8") for file in ("chart.js", "page.js"))
     digest = base64.b64encode(hashlib.sha256(script.encode()).digest()).decode()
     environment = jinja2.Environment(

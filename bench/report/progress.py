@@ -1,4 +1,4 @@
-"""A line of progress with the time that is left, on a terminal and through a pipe."""
+"""The progress line of a long command, with the time left. It is redrawn on a terminal, and repeated in a pipe."""
 
 import math
 import threading
@@ -20,7 +20,7 @@ PIPED_EVERY_S = 30.0
 
 @dataclass
 class Progress:
-    """The state of some work, which the worker updates. Times are those of `time.monotonic`."""
+    """The content of a progress line, which a long command updates as it works. Times are from `time.monotonic`."""
 
     done: str
     """The progress so far, as in "exploring: 12 rounds, 1 finding"."""

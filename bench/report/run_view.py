@@ -28,7 +28,7 @@ class RunView:
 
     @property
     def has_steps(self) -> bool:
-        """Whether the run's case is a list of steps, as from an interactive run or from shrinking."""
+        """Whether the run replays from a fixed list of steps, such as those recorded interactively or shrunk."""
         return self.case is not None and isinstance(self.case.body, Steps)
 
     @cached_property
@@ -48,7 +48,7 @@ class RunView:
 
 
 def view_of(run: StoredRun) -> RunView:
-    """Load the run. Raises UserError if its files cannot be read."""
+    """Load the records, check results and log that a run's report needs. Raises UserError if they cannot be read."""
     evidence = run.evidence()
     stored = run.results()
     results = stored.all if stored is not None else ()

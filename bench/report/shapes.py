@@ -1,4 +1,4 @@
-"""The shapes on the time axis, in seconds rather than pixels."""
+"""The bars, dots, arrows and lanes of a run's timeline chart, positioned in seconds rather than pixels."""
 
 import bisect
 import heapq
@@ -10,7 +10,7 @@ import msgspec
 
 
 class Span(NamedTuple):
-    """A period, drawn as a bar."""
+    """A period, such as a fault or a client operation, drawn as a bar on the timeline chart."""
 
     from_s: float
     to_s: float
@@ -23,7 +23,7 @@ class Span(NamedTuple):
 
 
 class Mark(NamedTuple):
-    """An instant, drawn as a dot."""
+    """An instant, such as a vote or a restart, drawn as a dot on the timeline chart."""
 
     at_s: float
     kind: str
@@ -53,7 +53,7 @@ class CommitStep(NamedTuple):
 
 
 class Group(StrEnum):
-    """The kinds of lanes, from top to bottom."""
+    """The kinds of lanes (rows) in the timeline chart, from top to bottom."""
 
     ROUNDS = "rounds"
     NODES = "nodes"

@@ -88,7 +88,7 @@ def stack_lines(dumps: Sequence[StacksDumped], earlier: Iterable[StacksDumped], 
 
 
 def _is_usual(stack: Stack, at_s: float, healthy: Iterable[StacksDumped]) -> bool:
-    """Return whether some healthy node's dump has the same stack, with a comparable or larger thread count."""
+    """Return whether a thread stack looks normal: a healthy node's dump has it in about as many threads, or more."""
     for dumped in healthy:
         factor = PILE_UP_FACTOR if dumped.at_s <= at_s else 1  # Just after a recovery, some threads are still stuck.
         alike = (other for other in dumped.stacks if (other.frames, other.inside) == (stack.frames, stack.inside))

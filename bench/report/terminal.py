@@ -105,7 +105,7 @@ def applicable(items: Sequence[CheckResult]) -> list[CheckResult]:
 
 
 def applicable_recovery_checks(evidence: Evidence, items: Sequence[CheckResult]) -> list[ChecklistRow]:
-    """Return the run's recovery checks. After a violation, omit skipped ones unless `--diagnose` would run them."""
+    """Return the recovery checklist to show. After a violation, omit skipped checks that `--diagnose` would not run."""
     rows = recovery_checks(evidence)
     if first_violation(items) is None:
         return rows
@@ -187,7 +187,7 @@ def sections(content: Mapping[str, list[str]]) -> list[str]:
 
 
 def outcome(run: StoredRun) -> str:
-    """Return the verdict, or the reason why there is none."""
+    """Return the run's verdict as text, or the reason why it has none, such as "aborted"."""
     match run.state:
         case RunState.RUNNING:
             return f"still running, in process {run.manifest.pid}"
@@ -215,7 +215,7 @@ def results(items: Iterable[CheckResult], evidence: Evidence | None = None, syst
 
 
 def _without_repeats(items: Iterable[CheckResult], system: str) -> list[CheckResult]:
-    """For a third-party `system`, drop violations with a duplicate reason, because their headlines would be equal."""
+    """Keep one violation per reason if `system` is set. Its name replaces the check's, so they would print alike."""
     distinct: dict[str | int, CheckResult] = {}
     for item in items:
         key = item.reason if system and item.verdict.is_violation else id(item)
@@ -230,8 +230,8 @@ def waivers(counts: Mapping[str, int]) -> list[str]:
 def result(result: CheckResult, evidence: Evidence | None = None, system: str = "") -> Iterator[str]:
     """Yield the display lines of a check result.
 
-    A violation shows `system`, a third-party system's name, instead of the check's name. Without `system`, `evidence`
-    adds the faults that were active at the violation.
+    If `system` names a third-party system, a violation is headed by that name instead of the check's. Otherwise, the
+    faults that were active at a violation are listed, provided that `evidence` is given.
     """
     indent = " " * 8
     if not result.verdict.is_violation:
@@ -270,14 +270,14 @@ def repeat_command(run: StoredRun) -> str:
 
 
 def replay_command_for(file: Path, manifest: Manifest) -> str:
-    """Return the shell command that replays the case in `file` with the manifest's backend, system and visibility."""
+    """Return the shell command that replays the test case in `file` with the options of the run in `manifest`."""
     if manifest.has_invariants:
         return f"{FUZZER} {shlex.quote(str(relative_path(file)))}"
     return replay_command(file, manifest.backend, manifest.system, manifest.visibility, _round_file(manifest))
 
 
 def shrink_command_for(file: Path, manifest: Manifest) -> str:
-    """Return the shell command that shrinks the case in `file` with the manifest's system and visibility."""
+    """Return the shell command that minimizes the failing case in `file`, on the system of the run in `manifest`."""
     return command("shrink", file, *_case_options(manifest.system, manifest.visibility, _round_file(manifest)))
 
 
