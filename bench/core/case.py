@@ -173,7 +173,7 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
 
     @property
     def deadline_s(self) -> float:
-        """The seconds after which a stall is an outage: `outage_after_s` times the `timeout_scale`."""
+        """The seconds without service that count as an outage: `outage_after_s` times the `timeout_scale`."""
         return self.outage_after_s * self.timeout_scale
 
     @property
@@ -250,7 +250,7 @@ class PlannedRound(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit
 
     @property
     def pair(self) -> str:
-        """The name with its modifier, if it has one, as in "power_loss + after_restart"."""
+        """The round's name and any modifier (an extra event around the round), as in "power_loss + after_restart"."""
         return f"{self.name} + {self.modifier}" if self.modifier else self.name
 
     def __str__(self) -> str:
@@ -265,7 +265,7 @@ class LoadSize(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Rounds(Body, frozen=True, kw_only=True):
-    """A list of rounds that run in order under one background workload."""
+    """A list of rounds (short fault scenarios) that run in order under one background workload."""
 
     nodes: ClusterSize = 3
     load: LoadSize = LoadSize()
@@ -309,9 +309,9 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
         return found.with_timeout_scale(self.settings.timeout_scale).with_disk(self.settings.disk)
 
     def shrunk_from(self, larger: Case) -> Case:
-        """Return a copy that stores the case it was shrunk from: `larger`, or its original if that was shrunk too.
+        """Return a copy that records its origin before shrinking, so that a fix can be verified on both cases.
 
-        Nothing is stored if both cases have the same body and plan.
+        The origin is `larger`, or its own origin if it was shrunk too. It is omitted if shrinking changed nothing.
         """
         found = larger.found or larger
         is_same = found.body == self.body and found.plan == self.plan

@@ -79,7 +79,7 @@ class Coverage:
 
 
 def unmet_preconditions(results: Sequence[RoundResult]) -> dict[str, str]:
-    """Return the name of each round that never met its precondition, with the reason of its last attempt."""
+    """Map the name of each round (fault scenario) that never created the state it tests to the latest reason why."""
     met = {result.ended.round.name for result in results if not result.unmet_precondition}
     reasons = {result.ended.round.name: result.unmet_precondition for result in results}
     return {name: reason for name, reason in reasons.items() if name not in met}

@@ -97,7 +97,7 @@ class Evidence:
 
     @cached_property
     def restart_s(self) -> float:
-        """The grace period in seconds for a restarted node, before any deadline applies."""
+        """The seconds that a restarted node may take to come up, before its silence counts towards an outage."""
         return max((ready.restart_s for ready in self.records(Ready)), default=0.0)
 
     @cached_property

@@ -111,7 +111,7 @@ class History:
         return merge_retries([*self._finished, *pending])
 
     def replay(self, record: HistoryRecord, types: Sequence[type[Request]]) -> None:
-        """Add a stored record, converting its request to one of `types`. Raises ValueError if it is inconsistent."""
+        """Add a record read from a history file, as a request of one of `types`. Raises ValueError if inconsistent."""
         number = record.number
         at_s = record.at_s
         pending = self._pending.get(number)

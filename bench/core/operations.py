@@ -60,7 +60,7 @@ class Request(
     repr_omit_defaults=True,
     gc=False,
 ):
-    """A call of a client function. `Invoke` calls any function; a subclass declares one, with a field per argument."""
+    """The base class of client requests, such as `Put`. A subclass names a client function and holds its arguments."""
 
     client_id: str = ""
     """A write that is retried with the same `client_id` and `sequence` takes effect once (thesis 6.3)."""
@@ -87,7 +87,7 @@ class Request(
 
     @property
     def objects(self) -> tuple[str, ...]:
-        """The names of the objects that the request touches, for explanations."""
+        """The names of the keys or other objects that the request touches, used to find related operations."""
         return ()
 
     def describe(self) -> str:
@@ -95,11 +95,11 @@ class Request(
         return " ".join([self.function, *map(reprlib.repr, self.arguments)])
 
     def describe_with_sequence(self) -> str:
-        """Return `describe`, followed by the sequence number of a write that has one."""
+        """Return the request as a short phrase, with a suffix such as "(write 3)" if it has a sequence number."""
         return f"{self.describe()} (write {self.sequence})" if self.sequence else self.describe()
 
     def renamed(self, rename: Callable[[str], str]) -> Self:
-        """Return the request with `rename` applied to the node that it concerns, if any."""
+        """Return a join, leave or transfer with its target node mapped by `rename`. Other requests are unchanged."""
         match self:
             case Join(node=node) | Leave(node=node):
                 return msgspec.structs.replace(self, node=rename(node))

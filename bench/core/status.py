@@ -101,7 +101,7 @@ def leader_among(statuses: Iterable[NodeStatus | None]) -> NodeStatus | None:
 
 
 def elected_leader(statuses: Iterable[NodeStatus | None]) -> str | None:
-    """Return the leader's name if a majority of its members follows it in its term, and otherwise None."""
+    """Return the leader's name if a majority of the members report it as their leader in the same term, else None."""
     responding = [status for status in statuses if status is not None]
     leader = leader_among(responding)
     if leader is None:

@@ -145,7 +145,7 @@ class AwaitLeader(_Step, frozen=True):
 
 
 class PickFollower(_Step, frozen=True):
-    """A step that gives an alias, such as ``follower``, to a node that has no alias yet."""
+    """A step that picks a node not in `other_than`, and gives it an alias such as ``follower`` for later steps."""
 
     part: Part
     other_than: tuple[Name, ...]

@@ -77,7 +77,7 @@ class Triggered(NodeRecord, frozen=True):
 
 
 class RoundsPlanned(Record, frozen=True):
-    """The start of a sequence of at least `count` rounds."""
+    """The record that at least `count` rounds (short fault scenarios) will follow, so checks can spot an early end."""
 
     count: int
 
@@ -135,7 +135,7 @@ class RoundEnded(Record, frozen=True):
 class FaultEnded(Record, frozen=True):
     """The record that fault `number` has stopped affecting `targets`, which may be only some of its targets.
 
-    A fault that outlasts the scenario gets a record without targets, which only reports its `hits`.
+    `hits` measures its effect, such as 12 messages. A fault that outlasts the scenario reports that without targets.
     """
 
     number: int
@@ -256,7 +256,7 @@ class Signalled(NodeRecord, frozen=True):
 
 
 class StartSuppressed(NodeRecord, frozen=True):
-    """The bench's decision not to start a node, which holds until the node's next `Started`."""
+    """The record that the bench keeps a node down on purpose. It applies until the node is next started."""
 
     why: str
 
@@ -266,7 +266,7 @@ class StartSuppressed(NodeRecord, frozen=True):
 
 
 class Exit(Stopped, frozen=True):
-    """A process exit that the bench did not cause with a kill."""
+    """The base class of process exits other than a kill by the bench: graceful shutdowns and unrequested exits."""
 
     exit_code: int | None = None
     """Negative for a signal. None for a simulated node."""
@@ -295,7 +295,7 @@ class ShutDown(Exit, frozen=True):
 
 
 class Exited(Exit, frozen=True):
-    """An exit that the bench did not request."""
+    """The record that a node's process exited on its own, as in a crash."""
 
     @property
     def phrase(self) -> str:
@@ -338,7 +338,7 @@ class Ready(Record, frozen=True):
 
     @property
     def restart_s(self) -> float:
-        """The grace period in seconds for a restarted node, which has more data to load than at its first start."""
+        """The seconds that a restarted node may take to come up: twice the first startup, as it has data to load."""
         return 2 * self.startup_s
 
 
@@ -431,7 +431,7 @@ class StacksDumped(NodeRecord, frozen=True):
 
 
 class StatusUnreadable(NodeRecord, frozen=True):
-    """The record that a bug in the client code makes a node's status queries fail. An empty `reason` ends that."""
+    """The record that a node's status queries fail from a bug in the client code, or work again if `reason` is ""."""
 
     reason: str
 
@@ -503,7 +503,7 @@ class RequestEffect(StrEnum):
 
 
 def value_digest(value: bytes) -> int:
-    """Return the checksum that a run stores in place of another client's value."""
+    """Return a value's CRC-32. Runs store it for outside clients' writes, so that checks can recognize the value."""
     return zlib.crc32(value)
 
 
@@ -530,7 +530,7 @@ class UnrecordedRequest(NodeRecord, frozen=True):
 
 
 class UnrecordedResponse(Record, frozen=True):
-    """The final response to the `UnrecordedRequest` with this number. Until then, the request may still take effect."""
+    """The final response to request `number` of a client outside the bench. Until then, it may still take effect."""
 
     number: int
     is_refusal: bool = False
@@ -541,7 +541,7 @@ class AddressDiscovered(NodeRecord, frozen=True):
 
 
 class KeysShared(Record, frozen=True):
-    """A call of `Cluster.share_keys`: requests that the bench cannot decode write only keys that match `patterns`."""
+    """The test's declaration that its own clients write only the keys matching `patterns`, which checks then skip."""
 
     patterns: tuple[str, ...]
 
@@ -568,7 +568,7 @@ class RecoveryBegan(Record, frozen=True):
 
 
 class Probed(NodeRecord, frozen=True):
-    """A probe write by `client`, which the bench adds when a wait makes no progress or the test's requests fail."""
+    """The record that the bench sent its own write as `client`, to test whether a seemingly stuck cluster serves."""
 
     client: int
 
@@ -576,9 +576,9 @@ class Probed(NodeRecord, frozen=True):
 
 
 class BareMajority(Record, frozen=True):
-    """The record that all voters except `nodes` were paused from `since_s` until `at_s`.
+    """The record that the bench paused all voters but the quorum `nodes` from `since_s` to `at_s`, and tried a write.
 
-    A write that was acknowledged during the pause needed every one of `nodes`.
+    An acknowledged write needed every one of `nodes`, which proves that each of them replicates.
     """
 
     since_s: float
@@ -601,7 +601,7 @@ class Stall(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class StallOutcome(StrEnum):
-    """The outcome of the recovery phase's attempts to get a stalled cluster serving again."""
+    """The outcome of waiting longer or restarting nodes when a cluster does not serve after all faults are healed."""
 
     SERVED_WITHOUT_DAMAGED_NODES = auto()
     SERVED_AFTER_LONGER_WAIT = auto()
@@ -620,7 +620,7 @@ class StallOutcome(StrEnum):
 
 
 class RecoveryFinished(Record, frozen=True):
-    """The result of a recovery phase that had healed all faults at `since_s`."""
+    """The end of the recovery phase, which tests the cluster healed at `since_s`. `stall` is set if it was stuck."""
 
     since_s: float
     stall: Stall | None = None
@@ -631,9 +631,9 @@ class RecoveryFinished(Record, frozen=True):
 
 
 class UserCommand(Record, frozen=True):
-    """A user's command or click that began at `since_s`, with the state of the cluster at that moment.
+    """A user's command or click at `since_s`, with the cluster's state then, for replaying an interactive run.
 
-    A run's last such record has no commands. Without a single leader, the state is empty.
+    The last record of a run only holds the final state. The state is empty unless the system has a single leader.
     """
 
     since_s: float
@@ -660,7 +660,7 @@ class Bypassed(Record, frozen=True):
 
 
 class HalfClosed(Record, frozen=True):
-    """The record that a link's source called `shutdown(SHUT_WR)`. The proxy then drops any outstanding response."""
+    """The record that a link's source half-closed a TCP connection, so the proxy dropped any outstanding response."""
 
     link: Link
 
@@ -779,7 +779,7 @@ class Timeline(list[Record]):
         return [record for record in self if record.at_s >= at_s]
 
     def discard_before(self, at_s: float) -> None:
-        """Drop from memory the `FREQUENT` records before `at_s`, except for each node's last status in each role."""
+        """Free memory: drop routine records, such as polls, before `at_s`. Keep each node's last status per role."""
         records = self.copy()
         earlier = (status for status in select(records, Status) if status.at_s < at_s)
         last_statuses = {(status.node, status.role): status for status in earlier}

@@ -62,7 +62,7 @@ class Verdict(StrEnum):
 
 
 class Visibility(StrEnum):
-    """The level of access that checks have to the nodes."""
+    """The evidence that checks may use: the nodes' internal traces too, or only what is visible from outside."""
 
     TRACES = "traces"
     """The nodes' traces, and everything of `BLACK_BOX`."""
@@ -199,7 +199,7 @@ class CheckResult:
 
 
 def signature(result: CheckResult) -> FailureSignature:
-    """Return a violation's failure signature. If none is set, derive it from the anomaly, or the check and rule."""
+    """Return the failure signature that identifies a violation across runs. The default is its anomaly or check."""
     check = f"{result.check} ({result.rule})" if result.rule else result.check
     return result.signature or FailureSignature(str(result.anomaly or check))
 
@@ -210,9 +210,9 @@ def passed(check: str, examined: int, reason: str, why_skipped: str) -> CheckRes
 
 
 def by_precedence(results: Iterable[CheckResult]) -> list[CheckResult]:
-    """Sort the results by verdict, the worst first. Within a verdict, secondary ones come last, and the rest by time.
+    """Sort the results so that the first best explains the run: the worst verdict first, and then the earliest.
 
-    The first one explains a run's verdict. A failure of the bench precedes the other errors, as their likely cause.
+    Within a verdict, a failure of the bench comes first, and `is_secondary` results (mere side effects) come last.
     """
 
     def precedence(result: CheckResult) -> tuple[int, bool, bool, float]:
@@ -229,10 +229,10 @@ def first_violation(results: Iterable[CheckResult]) -> CheckResult | None:
 
 
 def distinct_violations(results: Iterable[CheckResult], ignored: Collection[str] = ()) -> list[CheckResult]:
-    """Return the first violation of each failure signature, the worst first.
+    """Return one violation for each kind of failure (failure signature), the worst first.
 
-    All INVALID results count as one, because one bug often fails several checks. One whose signature is in `ignored` is
-    still returned, but does not hide the next. A secondary result counts only if no other violation precedes it.
+    Only the first INVALID is kept, because one bug often fails several checks. If its signature is in `ignored`, the
+    next is kept too. A side effect of another violation (`is_secondary`) is kept only if it comes first.
     """
     first: dict[str, CheckResult] = {}
     has_invalid = False

@@ -99,10 +99,10 @@ class StoredViolation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
 
     @property
     def attempts_needed(self) -> int | None:
-        """The number of clean attempts after which the violation counts as fixed, or None if it never reproduced.
+        """The number of passing replays after which the violation counts as fixed, or None if it never reproduced.
 
-        The rate is only an estimate. So each miss also lowers the rate that is assumed for the next attempt, by
-        Laplace's rule of succession.
+        The stored reproduction rate is only an estimate. So each pass also lowers the rate that is assumed for the next
+        replay, by Laplace's rule of succession.
         """
         if not self.reproduced:
             return None

@@ -122,7 +122,7 @@ class Workload:
 
     @property
     def all_checks(self) -> tuple[Check, ...]:
-        """The `final_checks`, then the `checks`."""
+        """All checks of the workload, starting with those that need the final reads."""
         return (*self.final_checks, *self.checks)
 
 
@@ -186,7 +186,7 @@ class Rate(NamedTuple):
     """A live client's minimum pause after a failure, in seconds. A failure often costs a new connection."""
 
     def wait_s(self, latency_s: float, chance: float) -> float:
-        """Return the seconds to pause after a response that took `latency_s`. `chance` is uniform in [0, 1)."""
+        """Return a client's pause in seconds after a response that took `latency_s`, given a random `chance` in 0-1."""
         if self.rate_per_s is None:
             return 2 * self.pause_s * chance
         return max(0.0, 2 * chance / self.rate_per_s - latency_s)

@@ -46,7 +46,7 @@ class MemberState(StrEnum):
 
 
 class Membership(dict[str, MemberState]):
-    """A map from the name of each node that has run to its `MemberState`.
+    """A map from each node that has run to its `MemberState`, which says whether it belongs to the cluster.
 
     `requests` must include the joins and leaves. `spares` are the nodes that were not members at the start.
     """
@@ -88,7 +88,7 @@ class Membership(dict[str, MemberState]):
         return [node for node, member_state in self.items() if member_state is MemberState.HELD_BACK]
 
     def lacks_majority(self) -> bool:
-        """Return whether a role or shard may lack a majority because the bench keeps nodes down."""
+        """Return whether the bench keeps so many nodes down that a shard, or one type of node, may lack a quorum."""
         if len(self.held_back) > 1 and any(select(self._timeline, ShardsFound)):
             return True  # They may hold the same shard.
         roles = {start.node: start.role for start in select(self._timeline, Started)}
@@ -106,7 +106,7 @@ class Membership(dict[str, MemberState]):
         return any(leave.invoked_s <= at_s and leave.completed_s > joined_s for leave in leaves)
 
     def awaits_removal(self, at_s: float) -> bool:
-        """Return whether a client outside the bench has just removed a member by ID, and the node is not known yet."""
+        """Return whether an outside client has just removed a member by ID, and no status shows yet which node left."""
         return any(not node and at_s <= done_s + REMOVAL_LAG_S for node, _, done_s in _other_removals(self._timeline))
 
     def was_removed(self, node: str, at_s: float) -> bool:
@@ -195,7 +195,7 @@ def _other_removals(timeline: Sequence[Record]) -> Iterator[tuple[str, float, fl
 
 
 def _last_leader(timeline: Sequence[Record]) -> Status | None:
-    """Return the latest leader status of the highest term, or None. A node that still leads takes precedence."""
+    """Return the status of the run's last leader, or None. Prefers nodes that still lead, then the highest term."""
     statuses = list(select(timeline, Status))
     newest_of_each_node = {status.node: status for status in statuses}.values()
     for candidates in (newest_of_each_node, statuses):

@@ -1,4 +1,4 @@
-"""Unrecorded requests: those of other clients, and calls of functions that no workload declares."""
+"""Requests that checks cannot model: those of clients outside the bench, and calls that no workload declares."""
 
 import bisect
 import fnmatch
@@ -36,7 +36,7 @@ class UnrecordedWrite(NamedTuple):
 
 
 class UnrecordedWrites:
-    """An index of the possible writes that checks cannot model: outside clients' requests and unknown calls.
+    """An index of writes that may excuse a surprising read: outside clients' requests, and calls of unknown effect.
 
     Set `knows_all_calls` for a check that interprets every `Invoke` itself, so that no call counts as unknown.
     """
@@ -77,7 +77,7 @@ class UnrecordedWrites:
 
     @property
     def first_s(self) -> float:
-        """The time from which other clients may have written, or infinity."""
+        """The earliest time at which a write that checks cannot model may have happened. Infinity if there is none."""
         if self._shared:
             return -math.inf
         return self._writes[0].request.at_s if self._writes else math.inf
@@ -87,7 +87,7 @@ class UnrecordedWrites:
         return [write.request for write in self._writes if write.request.at_s <= at_s]
 
     def shared_patterns(self, key: str) -> list[str]:
-        """Return the arguments of `Cluster.share_keys` that match the key."""
+        """Return the patterns, such as "session:*", by which the test declared that its own clients write this key."""
         return [pattern for pattern in self._shared if key == pattern or fnmatch.fnmatchcase(key, pattern)]
 
     def writes_to(self, key: str, since_s: float, until_s: float) -> Iterator[UnrecordedRequest]:
@@ -105,7 +105,7 @@ class UnrecordedWrites:
         return bool(self.shared_patterns(key)) or any(self.writes_to(key, since_s, math.inf))
 
     def may_explain(self, state: KeyState) -> bool:
-        """Return whether an unrecorded write with unknown keys, effect or encoding may explain a key's `state`."""
+        """Return whether the observed key `state` may come from a write that the bench could not fully decode."""
         interval = state.since_s, state.until_s
         if any(self._anywhere.during(*interval)) or any(self._by_bare_name[state.key].during(*interval)):
             return True
@@ -157,7 +157,7 @@ def _relayed_writes(evidence: Evidence) -> Iterator[UnrecordedWrite]:
 
 
 def _unknown_calls(evidence: Evidence) -> Iterator[UnrecordedWrite]:
-    """Yield a write with unknown keys for each writing call that no workload declares.
+    """Yield the history's writes whose function no workload declares, and which may thus have changed any key.
 
     Skips calls that failed, and calls whose keys the bench decoded from the network traffic.
     """
@@ -174,7 +174,7 @@ def _unknown_calls(evidence: Evidence) -> Iterator[UnrecordedWrite]:
 
 
 def stop_requests(exited: Exit, evidence: Evidence) -> list[UnrecordedRequest]:
-    """Return the shutdown requests from other clients that the exited process received and did not refuse."""
+    """Return the shutdown requests from outside clients that may explain this exit. Refused ones do not count."""
     started_s = process_start_s(exited, evidence)
     refused = {response.number for response in evidence.records(UnrecordedResponse) if response.is_refusal}
     stops = [request for request in evidence.records(UnrecordedRequest) if request.effect is RequestEffect.STOP]

@@ -101,7 +101,7 @@ def cluster_fault_periods(evidence: Evidence) -> list[Period]:
 
 
 def with_permanent_strands(periods: Sequence[Period]) -> Iterator[Period]:
-    """Yield the fault periods, extending each `Strand(forever=True)` (silenced connections) until its link's reset."""
+    """Yield the fault periods. A fault that silences connections forever is extended until its link is reset."""
     resets = [period for period in periods if isinstance(period.fault, Reset)]
     for period in periods:
         if isinstance(period.fault, Strand) and period.fault.forever:

@@ -39,7 +39,7 @@ def of_members(polled: ViewsPolled, members: Collection[str]) -> Iterator[Disagr
 
 
 def of_leader(polled: ViewsPolled, members: Collection[str]) -> Iterator[Disagreement]:
-    """Yield one disagreement unless the members agree on a leader that responded, or the system has no leader."""
+    """Yield a disagreement unless the polled members name the same, responding leader. Leaderless systems pass."""
     if not polled.has_leader:
         return
     by_leader: dict[str, list[str]] = defaultdict(list)
@@ -64,7 +64,7 @@ def of_leader(polled: ViewsPolled, members: Collection[str]) -> Iterator[Disagre
 
 
 def _misdirecting(polled: ViewsPolled, members: Collection[str], leader: str) -> dict[str, str]:
-    """Return the nodes that advertise a different leader, each with the leader that it advertises."""
+    """Map each node that directs clients to a node other than `leader` to that wrong target."""
     non_members = {view.node for view in polled.views}.difference(members)
     return {node: target for node, target in polled.advertised if target != leader and node not in non_members}
 
@@ -114,7 +114,7 @@ def _is_partition(cut_pairs: Collection[frozenset[str]], nodes: set[str]) -> boo
 
 
 def disagreement_starts(timeline: Iterable[Record], members: Collection[str]) -> dict[Disagreement, float]:
-    """Return the disagreements of the last poll, each with the time since which every poll has shown it."""
+    """Map each current disagreement between nodes about the members or the leader to the time at which it began."""
     since_s: dict[Disagreement, float] = {}
     for polled in select(timeline, ViewsPolled):
         since_s = {found: since_s.get(found, polled.at_s) for found in disagreements(polled, members)}

@@ -27,7 +27,7 @@ class _Row(NamedTuple):
 
 
 def lines(evidence: Evidence) -> list[str]:
-    """Return faults, role changes and operations until the scenario ends. Long runs of operations are summarized."""
+    """Format a run's faults, role changes and operations as lines. Long series of operations are summarized."""
     shown: list[Event] = []
     for _, group in itertools.groupby(_rows(evidence), key=lambda row: row.operation is None):
         rows = list(group)

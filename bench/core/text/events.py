@@ -24,7 +24,7 @@ from faults.phrases import counted, describe_links, describe_target, listed
 
 
 class EventKind(StrEnum):
-    """The category by which explanations select events."""
+    """The category of a displayed event, by which a report picks the events that explain a violation."""
 
     CAMPAIGN = "campaign"
     VOTE = "vote"
@@ -164,7 +164,7 @@ def event_of(record: TraceRecord, **fields: object) -> Event:
 
 
 def of_timeline(records: Iterable[Record], faults: Mapping[int, FaultBegan] | None = None) -> Iterator[Event]:
-    """Yield the events of timeline records. `faults` has the faults that began before these records, by number."""
+    """Convert timeline records to display events. `faults` has the faults that began before them, by number."""
     began = dict(faults or {})
     for record in records:
         if isinstance(record, FaultBegan):
@@ -313,7 +313,7 @@ def of_operators(history: Iterable[Operation], since_s: float = 0.0) -> Iterator
 
 
 def of_black_box(evidence: Evidence) -> Iterator[Event]:
-    """Yield the events of nodes that write no trace: faults, restarts, reported leaders and diverged states."""
+    """Yield the display events that need no node trace: faults, restarts, reported leaders and members, divergence."""
     yield from of_faults(evidence.timeline)
     yield from of_divergence({}, evidence.timeline)
     yield from of_reported_leaders(evidence.timeline)

@@ -96,7 +96,7 @@ def no_node_has_role(role: str, nodes: Sequence[str], blockers: ElectionBlockers
 
 
 def describe_blockers(blockers: ElectionBlockers) -> str:
-    """Describe the paused, down and partitioned nodes, grouped by state. Each cut pair appears once."""
+    """Describe the faults that may prevent an election, as in "n1 is paused, n2 is cut off from n3"."""
     states: dict[str, list[str]] = defaultdict(list)
     for node in blockers.paused:
         states[node].append("paused")

@@ -77,7 +77,7 @@ class _TimedBlock:
         self.is_late = False
 
     def spent_s(self) -> float:
-        """Return the seconds used, without machine stalls. CPU time counts, as holding the GIL looks like a stall."""
+        """Return the seconds used, excluding machine freezes. CPU time counts, as a held GIL looks like a freeze."""
         busy_s = min(time.process_time() - self._began_cpu_s, time.monotonic() - self._began_s)
         return max(stalls.awake_s() - self._began_awake_s, busy_s)
 

@@ -57,7 +57,7 @@ def type_and_message(error: BaseException) -> str:
 
 
 def error_details(error: BaseException) -> tuple[str, ...]:
-    """Return the failing source and the rest of the message, such as both values of a failed assertion."""
+    """Return the lines to print below an error's summary: the failing source, and the message after its first line."""
     source = [f">   {line}" for line in _source_lines(error)]
     rest_of_message = [f"    {line}" for line in _message_lines(error)[1:]]
     return (*source, *rest_of_message)
