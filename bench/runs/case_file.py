@@ -28,7 +28,7 @@ def load(file: Path, system: SystemSpec | None = None) -> Case:
 
 
 def _trusted(case: Case, file: Path, system: SystemSpec | None) -> Case:
-    """Return the case on `system`. Raises UserError if it would run code that is neither shipped nor in `system`."""
+    """Return the case set to run on `system`. Raises UserError if the file names code that the user did not choose."""
     if case.applications:
         problem = f"refusing to start the application {case.applications[0]}: a case is data, and runs no command"
         raise UserError(f"{file}: {problem}; write it as a test, and read that first: {PROGRAM} show RUN --as-test")
@@ -69,10 +69,10 @@ def read(file: Path) -> Case:
 
 
 def find(source: str, system: SystemSpec | None) -> tuple[Case, str, Visibility]:
-    """Load the case of `source`, a file or a run's ID, as `load` does.
+    """Load the case that `source` names: a case file, or the ID of a stored run.
 
-    Returns the case, the name for its runs, and the visibility for its checks. Raises UserError if there is no such
-    case, or if only the fuzzer can check it.
+    Returns the case, the name to store its runs under, and whether checks may read traces (a `Visibility`). Raises
+    UserError if there is no such case, if it would run untrusted code, or if only the fuzzer can check it.
     """
     if source.endswith(".json") or Path(source).is_file():
         file = Path(source)
@@ -110,6 +110,6 @@ def default_backend(case: Case, *, keep: bool) -> str:
 
 
 def _needs_invariants(case: Case) -> bool:
-    """Return whether the case reproduces a seeded bug that only the fuzzer's invariants can detect."""
+    """Return whether the case is for a deliberately seeded bug that only the node fuzzer detects, not `replay`."""
     bug = BUGS.get(case.seeded_bug or "")
     return bug is not None and bug.needs_invariants and case == read(bug.case_file)

@@ -60,7 +60,7 @@ RunCheck = Callable[[AnyCheck, Evidence], list[CheckResult]]
 def checks_of_run(own: Sequence[Check], visibility: Visibility, workload: Workload | None) -> tuple[AnyCheck, ...]:
     """Return the checks to run, in reporting order: the standard ones, the workload's, and the test's `own`.
 
-    Every fault must take effect, unless `own` has the weaker `some_fault_hit`. Black-box runs omit trace checks.
+    `some_fault_hit` in `own` replaces the check that every fault had an effect. Black-box runs omit trace checks.
     """
     checks = list(dict.fromkeys(table(workload.all_checks if workload else (), own)))
     if some_fault_hit in own and faults_hit not in own:
@@ -83,9 +83,9 @@ def workload_of(own: Collection[Check], system: Provider) -> Workload | None:
 
 
 def check_all(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck | None = None) -> tuple[CheckResult, ...]:
-    """Run the checks on the evidence, and return annotated results, including SKIPPED ones for untested items.
+    """Run the checks on the evidence. Return their results with explanatory notes, plus SKIPPED for untested parts.
 
-    `run` executes a single check. The default is `run_check`.
+    `run` executes a single check. By default each check has a time limit, and its exceptions become ERROR results.
     """
     if run is None:
         with time_limits(LIMIT_S) as limit:
@@ -202,7 +202,7 @@ def find(name: str, own: Iterable[AnyCheck] = ()) -> AnyCheck | None:
 
 
 def _other_workloads(evidence: Evidence, checks: Collection[AnyCheck]) -> Iterator[CheckResult]:
-    """Check the requests of workloads other than the run's own. Each adds an UNKNOWN, as its data was not read back."""
+    """Check the requests of any extra workload that clients ran. Each also yields UNKNOWN: it had no final reads."""
     checked = [workload for workload in WORKLOADS.values() if any(check in checks for check in workload.all_checks)]
     if not checked:
         return
@@ -287,7 +287,7 @@ def _run_without_recovery(check: AnyCheck, evidence: Evidence, *, is_running: bo
 
 
 def _take_check(name: str, unused: list[AnyCheck]) -> AnyCheck:
-    """Return the check with this stored name, or a stub that reports UNKNOWN."""
+    """Find the check that a stored run names, and remove it from `unused`. If missing, return one that says UNKNOWN."""
     if check := find(name, unused):
         if check in unused:
             unused.remove(check)  # Several of the user's checks can share a name.

@@ -55,7 +55,7 @@ def _linearize(calls: list[Call], model: Model, seconds: float) -> Linearizabili
 
 
 def _precedes_writes(call: Call, calls: Iterable[Call]) -> bool:
-    """Return whether no write of the call's register had been acknowledged when the call began."""
+    """Return whether the call began before any write of its key had completed, so it may see the initial value."""
     earlier = (other for other in calls if other.key == call.key and other.known and other.completed_s < call.invoked_s)
     return all(map(register.read_only, earlier))
 

@@ -89,7 +89,7 @@ def classify(error: BaseException, phase: Phase, cluster: Cluster, manifest: Man
 
 
 def timeout_fails_test(manifest: Manifest) -> bool:
-    """Return whether a timed-out wait is FAILED, as in a pytest test. In a stored case or a search, it is an ERROR."""
+    """Return whether a timed-out wait makes this run FAILED rather than ERROR. That holds only for a pytest test."""
     return manifest.kind is RunKind.TEST
 
 
@@ -113,7 +113,7 @@ def _failed_wait(cluster: Cluster, error: WaitTimeoutError | NodeCrashedError, m
 
 
 def _error(cluster: Cluster, error: BaseException) -> CheckResult:
-    """Return an ERROR result: with the message for the bench's own exception types, and a traceback for others."""
+    """Convert an exception to an ERROR result, with a traceback unless it is one of the bench's own exception types."""
     if type(error).__module__.startswith(("bench.", "faults.")):
         return CheckResult(OUTCOME, Verdict.ERROR, headline(error), at_s=cluster.now_s, details=error_details(error))
     location = line_of(error)

@@ -79,9 +79,9 @@ def stored_violation(result: CheckResult, coverage: Coverage, ignored: Collectio
 
 
 def find_in(results: Sequence[CheckResult], wanted: StoredViolation) -> CheckResult | None:
-    """Return the result with the wanted verdict, symptom and cause, or None. An exact signature match wins.
+    """Return the result that reproduces the `wanted` violation (same verdict, symptom and cause), or None.
 
-    A secondary violation counts only if the run has no primary one with that verdict.
+    An exact signature match wins. Side effects (`is_secondary`) count only if no other result has that verdict.
     """
     name = str(wanted.signature)
     violations = [result for result in by_precedence(results) if result.verdict == wanted.verdict]
@@ -100,7 +100,7 @@ def _has_symptom(result: CheckResult, wanted: FailureSignature) -> bool:
 
 
 def _has_cause(result: CheckResult, wanted: FailureSignature) -> bool:
-    """Return whether similar faults preceded both failures: each one's likeliest cause is among the other's faults."""
+    """Return whether `result` probably has the same cause as the `wanted` failure, judging by the preceding faults."""
     found = signature(result)
     if wanted.place in (ISOLATED, CONNECTED):
         return found.place == wanted.place
@@ -112,7 +112,7 @@ def _has_cause(result: CheckResult, wanted: FailureSignature) -> bool:
 
 
 def with_rate(case: Case, runs: Sequence[Run]) -> Case:
-    """Return the case updated from its replays in `runs`: how often its violation reproduced, and what that needed."""
+    """Return the case with the reproduction rate, precondition and repeat count measured in its replays, `runs`."""
     wanted = case.violation
     assert wanted is not None
     failed = [(run, check_result) for run in runs if (check_result := find_in(run.results, wanted))]
@@ -128,7 +128,7 @@ def with_rate(case: Case, runs: Sequence[Run]) -> Case:
 
 
 def _common_precondition(preconditions: Sequence[Precondition]) -> Precondition:
-    """Return the most frequent precondition, keeping only the faults that all `preconditions` share."""
+    """Merge the conditions under which several runs failed: take the most frequent, with only the faults all share."""
     usual = statistics.mode(preconditions)
     faults = tuple(kind for kind in usual.faults if all(kind in other.faults for other in preconditions))
     during = tuple(kind for kind in usual.during if all(kind in other.during for other in preconditions))
@@ -136,12 +136,12 @@ def _common_precondition(preconditions: Sequence[Precondition]) -> Precondition:
 
 
 def without_rate(case: Case) -> Case:
-    """Return the case without its reproduction rate, so that a replay with other options cannot report a fix."""
+    """Return the case without its reproduction rate. A replay under other options then cannot claim a fix."""
     return case.with_violation(case.violation and replace(case.violation, reproduced=0, attempts=0))
 
 
 def with_repeat(case: Case, times: int) -> Case:
-    """Return the case repeated `times` times. Lowering the repeat count clears the stored reproduction rate."""
+    """Return the case set to repeat its faults `times` times per run. Fewer repeats clear its reproduction rate."""
     if isinstance(case.body, Rounds) and times < case.body.repeat:
         case = without_rate(case)
     return case.repeated(times)
@@ -152,10 +152,10 @@ def _executions(coverage: Coverage, round_name: str) -> list[RoundResult]:
 
 
 def _needs_precondition(failed: Sequence[RoundResult], *, default: bool) -> bool:
-    """Return whether a replay counts only if its round meets its precondition, given the rounds of `failed` runs.
+    """Return whether the bug needs its round (fault scenario) to create the state that the round aims for.
 
-    The result is False if all those rounds completed without meeting it. Rounds that stopped at the violation are
-    ignored, and `default` is returned if no round remains.
+    `failed` has that round's results in the runs that reproduced the bug. False if all completed without that state.
+    Rounds that stopped at the violation are ignored, and `default` is returned if none remains.
     """
     executions = [result for result in failed if result.ended.missed != STOPPED_AT_VIOLATION]
     return any(result.ended.missed or not result.unmet_precondition for result in executions) if executions else default
@@ -168,9 +168,9 @@ def _failed_repetition(result: CheckResult, run: Run, body: Rounds) -> int:
 
 
 def why_inconclusive(run: Run, round_name: str, *, needs_precondition: bool = True) -> str:
-    """Return why the run is no evidence that a bug is fixed, or "" if it is.
+    """Return why the run cannot count as evidence that a bug is fixed, or "" if it can.
 
-    Unless `round_name` is "", that round must have completed and, with `needs_precondition`, met its precondition.
+    The round `round_name`, if given, must complete and, with `needs_precondition`, create the state that it tests.
     """
     executions = _executions(run.coverage, round_name)
     reasons = [result.unmet_precondition if needs_precondition else result.ended.missed for result in executions]
@@ -189,11 +189,11 @@ def why_inconclusive(run: Run, round_name: str, *, needs_precondition: bool = Tr
 
 
 class Reproduction:
-    """The attempts to reproduce a case's stored violation. `ignored` signatures do not affect the exit status.
+    """A series of replays that decides whether the violation stored in a case still occurs or is fixed.
 
-    The violation counts as fixed after `needed` clean attempts that have met the precondition; by default, as many as
-    its reproduction rate requires. Shrinking can swap one bug for another, so the original case must then pass one such
-    attempt too.
+    It is fixed after `needed` replays pass under the conditions that triggered it; by default, as many as its
+    reproduction rate requires. Shrinking can swap one bug for another, so the unshrunk case must then pass once too.
+    Other failures whose signatures are in `ignored` do not affect the exit status.
     """
 
     def __init__(self, case: Case, ignored: Collection[str] = (), needed: int | None = None) -> None:
@@ -254,8 +254,8 @@ class Reproduction:
     def _why_inconclusive(self, run: Run) -> str:
         """Return why the run had no chance to reproduce the violation, or "" if it counts as an attempt.
 
-        A run ends at its first INVALID, a crash removes a node, and an outage can mask another one. Any
-        violation ends the repetition of rounds.
+        A different violation can hide it: an INVALID ends the run, a crash removes a node, one outage masks another,
+        and any violation stops the rounds from repeating.
         """
         violation = self._violation
         if find_in(run.results, violation):
@@ -284,7 +284,7 @@ class Reproduction:
 
     @property
     def exit_status(self) -> int:
-        """The exit status of `replay`: the verdict's if reproduced, 0 if fixed with no other failure, otherwise 125."""
+        """The exit status of `replay`: the verdict's if reproduced, 0 if cleanly fixed, else 125 (git bisect: skip)."""
         if self.failed:
             return Verdict(self._violation.verdict).exit_status
         is_clean = self.outcome is ReplayOutcome.FIXED and self.others.keys() <= set(self._ignored)

@@ -13,9 +13,9 @@ from faults.errors import UserError
 
 
 def load(path: Path) -> dict[str, Round]:
-    """Execute the file, and return its rounds by name, in definition order.
+    """Execute a user's Python file, and return its rounds (fault scenarios) by name, in definition order.
 
-    Raises as `execute_file` does, and UserError if the file has no round, or two with one name.
+    Raises UserCodeError if it raises or hangs, and UserError if it is unreadable, has no round, or repeats a name.
     """
     module = execute_file(path)
     try:
@@ -28,11 +28,11 @@ def load(path: Path) -> dict[str, Round]:
 
 
 def known_rounds(file: Path | None) -> dict[str, Round]:
-    """Return the built-in rounds and those of the user's file, which may replace them. Raises as `load` does."""
+    """Return the built-in rounds (fault scenarios) by name, extended or overridden by those in the user's `file`."""
     return ROUNDS | load(file) if file else dict(ROUNDS)
 
 
 def check_unsupported(system: SystemDefinition) -> None:
-    """Raise UserError if the system config's `unsupported` has a name that is no capability, round or modifier."""
+    """Raise UserError if the system config's `unsupported` setting has an unknown name, such as a misspelled fault."""
     families = (round_.family for round_ in ROUNDS.values())
     system.check_unsupported(dict.fromkeys((*CAPABILITIES, *FUNCTIONS, *families, *ROUNDS, *MODIFIERS)))

@@ -182,7 +182,7 @@ def worst_run(runs: Iterable[Run]) -> Run:
 
 
 class Session:
-    """A run in progress, whose steps `open_run` calls in order. If the cluster fails to start, no test runs."""
+    """A run in progress: it starts a cluster, runs tests on it, and checks the evidence. `open_run` creates it."""
 
     run: Run
     """The result of a stored run, once the block of `open_run` has ended."""
@@ -352,7 +352,7 @@ class Session:
             self._confirm_success()
 
     def end_test(self, error: BaseException | None = None) -> CheckResult:
-        """Record and return the outcome of a test that the caller ran, given its `error`. The checkers run later."""
+        """Record and return the outcome of a test run elsewhere, as by pytest. `error` is its exception, if any."""
         self._is_recovery_due = True
         if error is not None:
             return self._add_error(error, Phase.TEST)
@@ -369,9 +369,9 @@ class Session:
         self._outcomes.append(CheckResult(OUTCOME, Verdict.VALID, "no step raised an error"))
 
     def _keeps_faults_after(self, error: BaseException) -> bool:
-        """Return whether to leave faults active when this error exits a `with` block.
+        """Return whether a fault's `with` block should skip healing when this error leaves the block.
 
-        After a timeout, `recover` needs them to probe for an outage.
+        After a timed-out wait, the bench needs the faults active to test whether the cluster has an outage.
         """
         is_failed_wait = isinstance(error, WaitTimeoutError) and timeout_fails_test(self._spec.manifest)
         return self._keeps_faults or is_failed_wait or isinstance(error, FailFastError)

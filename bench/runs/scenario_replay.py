@@ -1,4 +1,4 @@
-"""The replay of a finding that is a pytest file, in a session that ignores the user's configuration of pytest."""
+"""The replay of a known bug's pytest file, in a session that ignores the user's pytest configuration."""
 
 import os
 import sys
@@ -19,7 +19,7 @@ QUIET = ("-qq", "--no-summary", "--capture=no")
 
 
 def replay_scenario(file: Path, system: SystemSpec, runs: Path, *, timeout_scale: float | None, keep: bool) -> Run:
-    """Run the file's test on real processes, and return its run. Raises UserError if it is skipped or cannot start."""
+    """Run a known bug's pytest file on real processes, and return the run. Raises UserError if it could not run."""
     root = file.parents[1]  # All findings use one file name, so the module's name must include the folder.
     options = [f"--rootdir={root}", f"--confcutdir={root}", f"--cluster-system={system}", f"--cluster-runs={runs}"]
     if timeout_scale:

@@ -172,7 +172,7 @@ def spec_of(
 def _new_spec(
     manifest: Manifest, definition: SystemDefinition, own_checks: Sequence[Check], workload: Workload | None
 ) -> RunSpec:
-    """Return a `RunSpec` with the checks that the system supports. The manifest gets its version and guarantees."""
+    """Return a `RunSpec` with the checks that the system supports, and the system's details added to the manifest."""
     check_unsupported(definition)
     visibility = manifest.visibility
     if definition.why_unsupported("traces") is not None:
@@ -215,10 +215,10 @@ def prepare_case(
 ) -> tuple[RunSpec, Test]:
     """Return the specification of the case's run, and the function that runs the case.
 
-    Faults that the cluster cannot inject are left out, and SKIPPED checks list them. If that leaves none, the run is
-    UNKNOWN. Clients retry only if the system deduplicates writes. `round_file` has the user's own rounds. In a
-    `search`, the case runs only as many rounds as that allows. The `precondition` is for a case that stores no
-    violation. Raises UserError for an unknown round.
+    Faults that the cluster cannot inject are left out and reported as SKIPPED. If none remains, the run is UNKNOWN.
+    Clients retry only if the system deduplicates writes. `round_file` has the user's own rounds, and `search` lets
+    `explore` pick the rounds to run. `precondition` lists the events that the run needs to be conclusive, unless the
+    case stores a violation. Raises UserError for an unknown round.
     """
     known = known_rounds(round_file)
     system = SystemSpec.parse(case.system)
@@ -291,7 +291,7 @@ def _for_schedule(spec: RunSpec, schedule: Schedule, workload: Workload) -> RunS
 
 
 def _without_unmet_needs(case: Case, system: SystemSpec, backend: str) -> tuple[Case, list[CheckResult]]:
-    """Return the case without the faults that its cluster cannot inject, and the results that list them."""
+    """Return the case without the faults that its cluster cannot inject, and check results that report them skipped."""
 
     def why_unsupported(need: str) -> str | None:
         if backend != "live":

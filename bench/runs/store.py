@@ -141,11 +141,11 @@ class Recording:
         self._timeline.close()
 
     def add_to_history(self, event: HistoryRecord) -> None:
-        """Append to the history. Raises RunOverError after `end_writes`."""
+        """Append an invocation or completion to the history file. Raises RunOverError once the run has ended."""
         self._append(self._history, event)
 
     def add_to_timeline(self, record: Record) -> None:
-        """Append to the timeline. Raises RunOverError after `end_writes`."""
+        """Append a record to the timeline file. Raises RunOverError once the run has ended."""
         self._append(self._timeline, record)
 
     def node_folder(self, node: str) -> Path:
@@ -170,7 +170,7 @@ class Recording:
             self._ended_s = time.monotonic()
 
     def end_writes(self) -> None:
-        """Make further appends raise RunOverError, and cut trace and log lines written after `stop_recording`."""
+        """Freeze the evidence: refuse further records, and trim the trace and log lines written after the run's end."""
         with self._lock:
             self._over = True
         while self._final_sizes:
@@ -475,9 +475,9 @@ def prune(folder: Path, keep: int) -> Iterator[tuple[StoredRun, int]]:
 
 
 def pack(run: Path, system: str, round_file: Path | None) -> dict[str, bytes]:
-    """Return the contents of a finished run's files by relative path, without the nodes' data, for another machine.
+    """Return a finished run's files by relative path, without the nodes' data, to send them to another machine.
 
-    First rewrites the run's case and manifest with `system` and `round_file`, which are that machine's names for them.
+    First rewrites the stored case and manifest to use `system` and `round_file`, the receiving machine's paths.
     """
     stored = read(run)
     if case := stored.case():

@@ -1,4 +1,4 @@
-"""The KONSUL_RAFT_*_TIMEOUT variables, which `up` reads just as a standalone node does."""
+"""The KONSUL_RAFT_*_TIMEOUT environment variables, which override the nodes' Raft timeouts in `up`."""
 
 import os
 
