@@ -458,7 +458,7 @@ def _with_named_followers(cluster: str, groups: Sequence[str]) -> list[list[str]
 
 
 def _resolved(cluster: str, groups: Sequence[str]) -> list[str]:
-    """Resolve roles, groups and "all" to distinct names now, before a fault changes the leader. "any" is kept."""
+    """Expand arguments such as "leader", "n1,n2" and "all" into distinct node names. "any" and "client" are kept."""
     nodes: list[str] = []
     for name in chain(*_with_named_followers(cluster, groups)):
         if name == ALL:

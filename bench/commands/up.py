@@ -310,7 +310,7 @@ def _watch(cluster: LiveCluster, commands: Commands, stop_requests: StopRequests
 
 
 def _detach(name: str, system: SystemSpec) -> None:
-    """Run this command again in a new session, and return once its cluster is registered, after the first write."""
+    """Restart `up` as a background process, wait for its cluster's first write, and print the cluster's status."""
     # Fetch in the foreground, where the user sees the progress.
     fetch_programs(system)
     arguments = ["--detached" if word == "--detach" else word for word in sys.orig_argv[1:]]

@@ -214,7 +214,7 @@ def _describe_progress(search: Search) -> str:
 
 
 def _announcement(search: Search, signature: str, after_s: float) -> str:
-    """Return the progress line for a new failure signature, found `after_s` seconds into the search."""
+    """Return the progress line that announces a new kind of failure, found `after_s` seconds into the search."""
     if failure := search.result.failures.get(signature):
         verdict = failure.result.verdict
         seed = failure.case.seed

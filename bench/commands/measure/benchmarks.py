@@ -108,7 +108,7 @@ MEASUREMENTS = {
 def sample_interleaved(
     measurement: Measurement, systems: Sequence[SystemSpec], profile: str, fault: InjectOnLeader, trials: int
 ) -> Generator[tuple[SystemSpec, float], None, None]:
-    """Yield (system, milliseconds) `trials` times for each system that supports `measurement`, alternating clusters."""
+    """Yield `trials` samples as (system, ms) for each supported system. The systems take turns, on new clusters."""
     measurable = [system for system in systems if not any(map(system.definition.why_unsupported, measurement.needs))]
     for done in range(0, trials, measurement.trials_per_cluster):
         count = min(measurement.trials_per_cluster, trials - done)

@@ -73,10 +73,10 @@ class Exchange(NamedTuple):
 
 
 class KeyProbe:
-    """Tests a key-value store by writing and reading one key. A failed test raises StepError.
+    """The `doctor` tests of a key-value store, which write and read one key. A failed test raises StepError.
 
-    `on_wait` is called with the reason each time that a request must be repeated. `executed` gets the requests that
-    a case needs to repeat a lost write.
+    `on_wait` is called with the reason each time that a request must be repeated. Requests are appended to
+    `executed` as steps, so that a lost write can be replayed later.
     """
 
     def __init__(
@@ -327,7 +327,7 @@ class KeyProbe:
         return function in self._definition.config.http_requests
 
     def _why_not_served(self, function: str, exchanges: Sequence[Exchange]) -> str:
-        """Return advice on the config mistake that makes `function` fail, or "" if none shows or it once worked."""
+        """Return advice on the config mistake behind these failed requests. "" if unknown or `function` ever worked."""
         if function in self._served_functions:
             return ""
         for exchange in exchanges:
@@ -339,7 +339,7 @@ class KeyProbe:
         return ""
 
     def _wrong_after_kill(self, advice_without_value: str, problem: str, wrong: Exchange) -> StepError:
-        """Return the error for a `wrong` read. Writes another key first, to tell a lost write from a stale read."""
+        """Diagnose a `wrong` read after a kill as a lost write or a stale read, by rereading after another write."""
         other = Put(f"{self.key}-other", SMALL_VALUE)
         *_, write = self._repeat(other, self._nodes, _has_success, SERVING_TIMEOUT_S)
         if not write.ok:

@@ -1,4 +1,4 @@
-"""The result of one step of a checkup."""
+"""The result of one step of `doctor --system`, which tests a system config."""
 
 from collections.abc import Sequence
 from typing import Literal, NamedTuple

@@ -1,4 +1,4 @@
-"""The steps of a checkup, and the run that executes them."""
+"""The steps with which `doctor --system` tests a system config on a new cluster."""
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
@@ -211,7 +211,7 @@ class _Steps:
         return [f"last lines of {node}'s log:", *(f"  {without_middle(line, MAX_LOG_CHARS)}" for line in lines)]
 
     def _await_stage(self, stage: Stage) -> None:
-        """Wait until the new cluster reaches `stage`. Raises StepError with the last obstacle if the wait times out."""
+        """Wait for a startup stage, such as "leader" (a leader exists). On timeout, raise StepError with the reason."""
         reasons = self._system.form_cluster([stage])
         reason = ""
 
@@ -247,7 +247,7 @@ class _Steps:
         return f"{listed(backend.nodes)} are running"
 
     def _await_service(self) -> str:
-        """Wait until some node serves a client's probe request. Return a summary, or raise StepError."""
+        """Wait until some node of the new cluster serves a test request. Return a summary, or raise StepError."""
         if reason := self._system.definition.why_nothing_to_check():
             raise StepError("the system config has no writes and reads, so nothing can be checked", reason)
         self._await_stage("service")
@@ -339,7 +339,7 @@ class _Steps:
             ) from None
 
     def _load(self) -> str:
-        """Run the most varied workload that the checks support until `LOAD_WRITES` writes succeed. Return a summary."""
+        """Test the system under load: run clients until `LOAD_WRITES` writes succeed. Return a summary."""
         self._backend.await_started()  # Its probe is not recorded, and could later take a message from a queue.
         checks = default_workload(self._system.definition).checks
         workload = [other for other in supported_workloads(self._system.definition) if other.checks == checks][-1]
