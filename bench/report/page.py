@@ -7,8 +7,9 @@ import base64
 import hashlib
 import inspect
 from collections.abc import Iterator
-from functools import cache, partial
+from functools import cache
 from pathlib import Path
+from typing import NamedTuple
 
 import jinja2
 from markupsafe import Markup
@@ -49,6 +50,19 @@ VERDICT_SUMMARIES = {
 }
 
 
+class CheckResultView(NamedTuple):
+    """A result with the context that the page shows beside it."""
+
+    result: CheckResult
+    description: str
+    risk: str
+    """The possible consequence, if known."""
+    active_faults: list[str]
+    """Only for a failed test. For other results, the notes name the faults that matter."""
+    round: RoundEnded | None
+    is_in_recovery: bool
+
+
 def write(run: StoredRun) -> RunView:
     """Write the run's report.html and return its data. Raises UserError if the run cannot be read, and OSError."""
     view = view_of(run)
@@ -86,13 +100,8 @@ def page(view: RunView) -> str:
         outcome=terminal.outcome(view.run),
         summary=VERDICT_SUMMARIES.get(manifest.verdict, ""),
         header=terminal.header(manifest),
-        failures=failures,
-        others=[result for result in results if result not in failures],
-        describe_check=describe_check,
-        risk_of=_risk_of,
-        round_of=periods.round_of,
-        appeared_in_recovery=periods.appeared_in_recovery,
-        faults_active_at=partial(periods.active_faults, view.evidence),
+        failures=[_result_view(result, view) for result in failures],
+        others=[_result_view(result, view) for result in results if result not in failures],
         recovery_checks=_by_subject(rows),
         checks=[check for check in RecoveryCheck if any(row.check is check for row in rows)],
         rounds=list(view.evidence.records(RoundEnded)),
@@ -137,10 +146,21 @@ def _next_commands(view: RunView, attached: Path | None) -> Iterator[tuple[str, 
         yield "to shrink the case", terminal.shrink_command_for(attached, manifest)
 
 
-def _risk_of(result: CheckResult) -> str:
-    """Return the possible consequence of a violated Raft rule, or "" for other results."""
+def _result_view(result: CheckResult, view: RunView) -> CheckResultView:
+    description = describe_check(result.check)
     rule = BY_NAME.get(result.rule) if result.check == transitions.CHECK else None
-    return rule.risk if rule else ""
+    risk = rule.risk if rule else ""
+    if not result.verdict.is_violation or result.at_s is None:
+        return CheckResultView(result, description, risk, active_faults=[], round=None, is_in_recovery=False)
+    rounds = list(view.evidence.records(RoundEnded))
+    return CheckResultView(
+        result,
+        description,
+        risk,
+        active_faults=periods.active_faults(view.evidence, result.at_s) if result.verdict is Verdict.FAILED else [],
+        round=periods.round_of(result, rounds),
+        is_in_recovery=periods.appeared_in_recovery(result, rounds),
+    )
 
 
 def describe_check(check: str) -> str:
