@@ -56,21 +56,25 @@ class Order:
         rng = random.Random(f"{seed}/order")
         seeds = {planned.name: planned.seed for planned in body.rounds}
         executed = 0
-        for place in get_args(Place):
+
+        def run_best(place: str) -> Iterator[PlannedRound]:
+            nonlocal executed
             candidates = [spec for spec in self.rounds if spec.place == place and spec.name in seeds]
-            while candidates:
-                if place == "any" and executed and not has_time():
-                    break
-                so_far = executions()
-                spec = self._choose(candidates, so_far, rng)
+            so_far = executions()
+            if spec := self._choose(candidates, so_far, rng):
                 modifier = self._choose_modifier(spec, body, so_far, rng)
                 yield PlannedRound(spec.name, seeds[spec.name] + executed, modifier=modifier)
                 executed += 1
-                if place != "any":  # Every other place holds one round.
-                    break
 
-    def _choose(self, candidates: Sequence[RoundSpec], so_far: Executions, rng: random.Random) -> RoundSpec:
-        """Return the candidate with the least run time `so_far` relative to its weight, with some jitter."""
+        yield from run_best("start")
+        yield from run_best("first")
+        has_any = any(spec.place == "any" and spec.name in seeds for spec in self.rounds)
+        while has_any and (not executed or has_time()):
+            yield from run_best("any")
+        yield from run_best("last")
+
+    def _choose(self, candidates: Sequence[RoundSpec], so_far: Executions, rng: random.Random) -> RoundSpec | None:
+        """Return the candidate with the least run time `so_far` relative to its weight, with some jitter, or None."""
         executions = Counter({name: number for name, (number, _) in so_far.items()})
         executed = [spec for spec in self.rounds if executions[spec.name]]
         families = {spec.family for spec in executed}
@@ -88,7 +92,7 @@ class Order:
             spent_s = seconds + RUN_COST_S * (1 + number)
             return spent_s / weight * (1 + JITTER * rng.random())
 
-        return min(candidates, key=cost)
+        return min(candidates, key=cost, default=None)
 
     def _choose_modifier(self, spec: RoundSpec, body: Rounds, so_far: Executions, rng: random.Random) -> str:
         """Return one of the modifiers used least with this round, or "" for none.
