@@ -1,8 +1,8 @@
 """The time limit of a test that uses a cluster, for projects that do not set one with pytest-timeout."""
 
 import os
-from collections.abc import Callable, Generator, Sequence
-from contextlib import ExitStack
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 
 import pytest
 
@@ -23,6 +23,19 @@ class TimeLimits:
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_setup(self, item: pytest.Item) -> Generator[None, None, None]:
+        with self._limited(item):
+            yield
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, None, None]:
+        with self._limited(item):
+            yield
+
+    def pytest_enter_pdb(self) -> None:
+        self.cancel()
+
+    @contextmanager
+    def _limited(self, item: pytest.Item) -> Iterator[None]:
         self._item = item
         self._needs_timer = not _has_own_timeout(item)
         try:
@@ -31,11 +44,6 @@ class TimeLimits:
                 yield
         finally:
             self._needs_timer = False
-
-    pytest_runtest_call = pytest_runtest_setup
-
-    def pytest_enter_pdb(self) -> None:
-        self.cancel()
 
     def start(self) -> None:
         """Start the timer if the current test has a cluster, and no timer yet."""
