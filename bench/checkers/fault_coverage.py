@@ -42,7 +42,7 @@ GAPS_PER_ROUND = 3
 """The search for the longest outage looks only at the longest gaps, because a run has a gap for every write."""
 REAL_PARTITIONS = "real partitions"
 PRECONDITION_NOT_MET = "precondition not met"
-UNCOUNTED = Hits(1, NODE)
+ALWAYS_HITS = Hits(1, NODE)
 """The hit count of a fault that keeps none, such as a kill, because it always affects its node."""
 UNCOUNTED_REFUSALS = "; the bench cannot count refused connections of your own driver, so connect before the cut"
 
@@ -269,7 +269,7 @@ def _hits(evidence: Evidence) -> list[tuple[FaultBegan | FaultArmed, Hits]]:
                 times_s = attempts_s.get(_link_of_attempts(period), [])
                 attempts += bisect_left(times_s, period.until_s) - bisect_left(times_s, period.since_s)
             hits = _with_attempts(hits, attempts, began)
-        found.append((began, hits or UNCOUNTED))
+        found.append((began, hits or ALWAYS_HITS))
     for armed in evidence.records(FaultArmed):
         own_ends = ends[armed.number]
         hits = own_ends[-1].hits if own_ends else None

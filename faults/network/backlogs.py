@@ -81,7 +81,7 @@ class Backlogs:
         backlogs: dict[Stream, _Backlog] = defaultdict(_Backlog)
         for source in {route.link.source for route, _ in streams}:
             for end, route, node in self._servers[source].own_connections(ends):
-                side = route.link.index(node)
+                side = 0 if node == route.link.source else 1
                 incoming = backlogs[route, side]
                 outgoing = backlogs[route, 1 - side]
                 incoming.undelivered += end.bytes_received()

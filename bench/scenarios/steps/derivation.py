@@ -446,9 +446,11 @@ def _renamed(step: Step, rename: Callable[[str], str]) -> Step:
             return replace(step, other_than=step.other_than and rename(step.other_than))
         case steps.PickFollower():
             return replace(step, other_than=tuple(map(rename, step.other_than)))
-        case steps.Send() | steps.SetVersion() | steps.CopyDisk() | steps.AwaitStepDown() | steps.AwaitCatchUp():
-            return replace(step, node=rename(step.node))
-    return step
+        case (
+            steps.StartClients() | steps.StopClients() | steps.AwaitConvergence() | steps.AwaitDeadline() | steps.Wait()
+        ):
+            return step
+    return replace(step, node=rename(step.node))
 
 
 def _renamed_field(rename: Callable[[str], str], field: re.Match[str]) -> str:

@@ -111,10 +111,10 @@ def _check_paths(definition: Definition, function: str, response: Response, body
 def why_no_leader(definition: Definition, statuses: Statuses, nodes: Nodes, has_written: bool) -> str:
     action = "status" if "status" in definition.actions else "leader"
     without_clients = definition.without_clients
-    path_error, *other_errors = (nodes[node].wrong_path for node in statuses if node not in without_clients)
+    path_errors = [nodes[node].wrong_path for node in statuses if node not in without_clients]
     # After an acknowledged write there is a leader, so a path that matches on no node is wrong.
-    if has_written and path_error and all(other_errors):
-        raise definition.error_at(*path_error)
+    if has_written and all(path_errors) and path_errors[0]:
+        raise definition.error_at(*path_errors[0])
     leaders = [node for node, status in statuses.items() if status and status.role == "Leader"]
     if len(leaders) > 1 and definition.why_unsupported("terms"):
         problem = f"{', '.join(leaders)} all lead before any fault; if the system is sharded, let `leader` take a key"
