@@ -24,7 +24,7 @@ from bench.checkers.notes import causes_since_s, recent_faults, with_expected_ad
 from bench.checkers.traces.leaderships import leaderships
 from bench.checkers.waivers import Outage, waive
 from bench.core.analysis.backoff import backoff_periods
-from bench.core.analysis.periods import Period, awake_between, cluster_fault_periods, down_periods, fault_periods
+from bench.core.analysis.periods import Period, awake_between, cluster_fault_periods, down_periods
 from bench.core.analysis.views import have_ignored_partition
 from bench.core.capabilities import NOT_LIVE
 from bench.core.case import Settings
@@ -326,7 +326,7 @@ def _with_responses_and_advice(outage: Outage, evidence: Evidence) -> CheckResul
         result = replace(result, notes=("it ended only after a fault was healed",))
         if not isinstance(healed[0].fault, SlowDisk):  # Many systems wait for a disk by design.
             return result  # The cluster may never have recovered, and a limit would only be the length of that fault.
-    elif any(outage.due_s < period.since_s < ended_s for period in fault_periods(evidence.timeline)):
+    elif any(outage.due_s < period.since_s < ended_s for period in cluster_fault_periods(evidence)):
         result = replace(result, notes=("it ended only after a further fault had begun",))
     else:
         advice = "the outage ended by itself; raise --timeout-scale only if the system is meant to be that slow"
