@@ -340,7 +340,7 @@ def strand_command(sides: tuple[str, ...], forever: bool, name: str) -> None:
     New connections pass, as when a firewall has lost its connection table. The old connections resume after `heal`.
     """
     _inject(name, Strand(**_sides(name, sides), forever=forever))
-    click.echo("open connections carry nothing; new ones still work")
+    click.echo("on a stranded link, open connections carry nothing, but new ones work")
 
 
 @cluster_command("reset leader", *TRIGGERS)
