@@ -91,6 +91,7 @@ def test_hits_of_a_cut_survive_kill_and_pause_of_the_sender(cluster: LiveCluster
         cluster.wait_until_converged()  # After a cut, TCP can stay silent for longer than the next one lasts.
         with cluster.network.cutting([Link(node, target) for node in others]):
             writer = cluster.put("k", "kept", among=others)
+            cluster.wait(0.2)  # A single dropped packet may be taken for an acknowledgement from before the cut.
             silence(writer)
     with cluster.network.cutting([Link(CLIENT, target)]):
         cluster.resume(writer)
