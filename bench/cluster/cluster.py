@@ -137,7 +137,7 @@ class Cluster:
         return f"<cluster of {', '.join(self.nodes)}>"
 
     def __enter__(self) -> Self:
-        """Start every node, and wait until each has the configuration."""
+        """Start every node, and wait until each has received the initial cluster membership."""
         with contextlib.ExitStack() as exits:
             exits.enter_context(self.backend.opened())
             self.backend.start_all()
@@ -888,7 +888,7 @@ class Cluster:
         self.wait_until(holds, f"{node} is {verb} by {listed(observers or ['another member'])}", timeout_s)
 
     def _late_probes(self, timeout_s: float | None) -> Probes:
-        """Return the `Probes` that write to an idle cluster to make it progress, once half of `timeout_s` is over."""
+        """Return a sender of writes that prompt an idle cluster to make progress, first due at half of `timeout_s`."""
         probes = Probes(self.backend, default_workload(self.backend) if self.supports("single_writes") else None)
         timeout_s = self.default_timeout_s if timeout_s is None else timeout_s
         probes.postpone(timeout_s * self.plan.settings.wait_factor / 2)
@@ -988,7 +988,7 @@ def _ends_at_start(fault: Fault) -> bool:
 
 
 def _refuse_schedule(fault: AnyFault) -> None:
-    """Raise UserError if `at_s` or `for_s` is set outside a schedule. Only an address change may have `for_s`."""
+    """Raise UserError if a directly injected fault has `at_s` or `for_s`. Only an address change may have `for_s`."""
     if fault.at_s or (fault.for_s and not isinstance(fault, Move | JoinAtWrongAddress)):
         advice = "leave them out, and end the fault yourself"
         raise UserError(f"invalid {type(fault).__name__}: at_s and for_s apply only in a schedule; {advice}")

@@ -82,7 +82,7 @@ class Injector:
         return self._on_error is not None and self._on_error(error)
 
     def resolve(self, name: str) -> str:
-        """Return the node that a name such as "leader" means, or raise NoSuchNodeError. Applications pass unchanged."""
+        """Return the node that a name like "leader" means, or `name` itself for "client" or a spawned program."""
         is_outside = name == CLIENT or name in self._backend.processes.applications
         return name if is_outside else self._backend.resolve(name)
 
@@ -123,7 +123,7 @@ class Injector:
         return [injection.fault for injection in armed if not _has_triggered(injection)]
 
     def hits(self, targets: Collection[Target], kind: type[Fault] = Fault) -> Counter[str]:
-        """Return how much traffic or how many syscalls the active `kind` faults have affected on `targets`, by unit."""
+        """Count what the active faults of class `kind` have affected on `targets`, by unit, such as bytes."""
         amounts = Counter[str]()
         for injection in self.active():
             if not isinstance(injection.fault, kind):
@@ -161,7 +161,7 @@ class Injector:
     def during(
         self, fault: AnyFault, resolve: Resolve | None = None, wait_s: float = 0.0
     ) -> Iterator[tuple[Target, ...]]:
-        """Inject a fault until the block ends, and yield its targets. `resolve` turns roles into nodes.
+        """Inject a fault until the block ends, and yield its nodes or links. `resolve` maps "leader" to a node.
 
         The end of the block waits up to `wait_s` for the fault's trigger.
         """
@@ -232,7 +232,7 @@ class Injector:
         processes.start(name)
 
     def _extend_client_cut(self, injection: Injection, application: str) -> None:
-        """Make a cut between `CLIENT` and nodes also separate the application from these nodes."""
+        """If `injection` cuts the test's clients off from nodes, cut the newly spawned `application` off as well."""
         backend = self._backend
         fault = injection.fault
         if not isinstance(fault, Cut):
@@ -253,13 +253,13 @@ class Injector:
         injection.targets += tuple(added)
 
     def finish_applications(self) -> None:
-        """Kill all applications for good, and end the faults of their processes."""
+        """Kill for good all programs that the test has spawned, and end the faults on their processes."""
         for name in self._backend.processes.applications:
             self._backend.processes.finish_application(name)
             self.heal([name], lambda _: True)
 
     def end_scenario(self) -> None:
-        """Record the end of the scenario, and how much each fault that is still active has affected."""
+        """Record the scenario's end, and how much traffic or how many syscalls each remaining fault has affected."""
         backend = self._backend
         backend.processes.reap()
         for injection in list(self._injections):

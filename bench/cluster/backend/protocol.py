@@ -64,7 +64,7 @@ class ClientGroup(abc.ABC):
         """
 
     def keeps_sending(self, access: Access) -> bool:
-        """Return whether a client that is still running has completed a request of this kind."""
+        """Return whether more requests of this kind, such as writes, are likely: a running client has completed one."""
         running = (client for client in self._clients if not client.has_ended)
         return not self._stopping.is_set() and any(access in client.accesses for client in running)
 
@@ -151,7 +151,7 @@ class Stacks:
     """The source of the nodes' thread stack dumps. This base class returns none, as suits simulated nodes."""
 
     def dump(self, dump_reason: DumpReason, nodes: Sequence[str] = ()) -> list[StacksDumped]:
-        """Dump and return the stacks of the running `nodes` (default: all). A HEALTH dump is taken once per run."""
+        """Return thread dumps of the running `nodes` (default: all). The healthy baseline is dumped once per run."""
         return []
 
 
@@ -206,7 +206,7 @@ class Backend(Mechanisms, abc.ABC):
     stacks = Stacks()
 
     def __init__(self, state: ClusterState, clock: DeadlineClock | None = None) -> None:
-        """Set all but the `Mechanisms`, which a subclass adds. Without `clock`, deadlines ignore machine stalls."""
+        """Set up all but the processes, disks and links. Without `clock`, deadlines run on while the host stalls."""
         self.state = state
         self.plan = state.plan
         self.nodes = state.plan.nodes
@@ -276,7 +276,7 @@ class Backend(Mechanisms, abc.ABC):
         return DeferredStart(self)
 
     def start_all(self) -> None:
-        """Start every node and wait until each has the configuration, which an early partition could withhold."""
+        """Start every node, and wait until each has the initial membership, which an early partition could withhold."""
         for node in self.nodes:
             self.processes.start(node)
         self._form_cluster()
@@ -357,7 +357,7 @@ class Backend(Mechanisms, abc.ABC):
 
     @abc.abstractmethod
     def poll_statuses(self, *, at_once: bool = False) -> None:
-        """Record the nodes' statuses and digests. A backend that polls in the background acts only with `at_once`."""
+        """Record each node's status and data hash. If polling runs in the background, only `at_once` forces a poll."""
 
     # Clients
 
@@ -370,7 +370,7 @@ class Backend(Mechanisms, abc.ABC):
     ) -> ClientGroup:
         """Return a group, not yet started, of one background client per generator.
 
-        Unless a response is final, the client moves to the next of `nodes`. Roles are resolved for each request.
+        After a retryable outcome, a client moves to the next of `nodes`. "leader" is resolved anew for each request.
         A nonzero `timeout_s` replaces the request timeout of live clients.
         """
         by_number = {next(self.client_numbers): generator for generator in generators}
@@ -399,7 +399,7 @@ class Backend(Mechanisms, abc.ABC):
     # Optional methods
 
     def watching(self, watch: Watch, needs: Collection[str]) -> AbstractContextManager[None]:
-        """During the block, call `watch.fire` in another thread at the first event that `watch` accepts.
+        """During the block, call `watch.fire` in another thread at the first matching file syscall or log line.
 
         `needs` names the capabilities that `watch.fire` uses. The end of the block waits for the thread, and re-raises
         its error.

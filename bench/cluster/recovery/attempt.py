@@ -95,7 +95,7 @@ class RecoveryAttempt:
         return Probes(self._backend, None if "workload" in self._began.lacks else self._workload)
 
     def run(self) -> float:
-        """Write and read until all recovery checks pass, and return that time. Raises StallError without progress."""
+        """Write and read until all recovery checks pass, and return the time then. Raises StallError if stuck."""
         backend = self._backend
         has_checked_state = False
         earlier_progress = 0
@@ -162,7 +162,7 @@ class RecoveryAttempt:
             self._probe_while_pending(rows)
 
     def _probe_while_pending(self, rows: Sequence[ChecklistRow]) -> None:
-        """Send probe writes until one of the pending checks in `rows` changes, as when an evicted member rejoins.
+        """Keep the cluster busy with writes until a pending check in `rows` changes, as when a member rejoins.
 
         Raises StallError at the deadline, which these writes do not extend.
         """

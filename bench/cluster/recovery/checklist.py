@@ -3,7 +3,7 @@
 Since the last fault, each member must be running, take part in a new write, and serve every
 acknowledged object. All members must list each other, and name one leader. After rounds, all of that follows a restart
 of all nodes. Every client function must have succeeded once, and every round of the case must have been run. The
-recovery phase sends requests until no row is open, and `recovery_checks_pass` checks them afterwards.
+recovery phase sends requests until no check is pending, and `recovery_checks_pass` then reports the results.
 """
 
 import bisect
@@ -156,7 +156,7 @@ class RecoveryChecklist:
         return [key for key in shard_keys(self._evidence.timeline, self._workload) if key not in written]
 
     def unread(self, *nodes: str) -> Sequence[Request]:
-        """Return the workload's final reads that none of `nodes` has served in this recovery phase."""
+        """Return the reads still needed to verify the written data: those that none of `nodes` served since healing."""
         if "workload" in self._began.lacks:
             return ()
         if nodes not in self._unread:
@@ -164,7 +164,7 @@ class RecoveryChecklist:
         return self._unread[nodes]
 
     def unread_by_cluster(self) -> Sequence[Request]:
-        """Return the final reads that no node has served, or else one linearizable read if none has succeeded yet."""
+        """Return the data-verifying reads that no node has served, or else a linearizable read until one succeeds."""
         unread = self.unread(*self.servers)
         has_linearizable = any(op.ok and op.request.access is Access.LINEARIZABLE_READ for op in self._reads)
         if unread or has_linearizable or self._workload.read is None:
@@ -488,7 +488,7 @@ def recovery_checks(evidence: Evidence) -> list[ChecklistRow]:
 
 
 def _recovery_operations(began: RecoveryBegan, evidence: Evidence) -> Iterator[Operation]:
-    """Yield the recovery phase's operations, without the `Probes` writes that only make an idle cluster progress."""
+    """Yield the recovery phase's operations, except the extra writes that only prompt an idle cluster to progress."""
     probes = {probe.client for probe in evidence.records(timeline.Probed)}
     return (op for op in evidence.history if op.client >= began.first_client and op.client not in probes)
 

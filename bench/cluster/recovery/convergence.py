@@ -1,4 +1,4 @@
-"""Convergence conditions: all members have caught up with the leader, and their views agree."""
+"""Convergence conditions: all members have caught up, and they agree on the leader and the member list."""
 
 from collections.abc import Mapping
 
@@ -48,7 +48,7 @@ def running_statuses(backend: Backend) -> dict[str, NodeStatus | None]:
 
 
 class Convergence:
-    """A pollable check that all members have caught up, which sends the writes of `probes` while some lag.
+    """A pollable check that all members have caught up. While some lag, it prompts them with extra writes (`probes`).
 
     In some systems followers always lag, because only the next entry propagates a commit. So it also suffices that
     every member has applied the log that the leader had after a probe. This weaker condition is not recorded for
@@ -63,7 +63,7 @@ class Convergence:
         """The end of the log after an acknowledged probe, as reported by the leader and term in `_leadership`."""
 
     def is_reached(self) -> bool:
-        """Poll the nodes once, and return whether they have converged. If not, send the probe writes that are due."""
+        """Poll the nodes once, and return whether all have caught up. If not, write now and then to prompt them."""
         backend = self._backend
         probes = self.probes
         was_idle = probes.are_idle

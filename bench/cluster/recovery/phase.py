@@ -2,8 +2,8 @@
 
 If a violation is already proven, the phase only reads the data back.
 
-The recovery phase decides nothing. It records the outcome of a stall, and `bench.checkers.liveness` turns that into a
-result.
+The recovery phase gives no verdict. If the cluster makes no progress, it records whether a longer wait or a restart
+helped, and `bench.checkers.liveness` turns that into a result.
 """
 
 from collections.abc import Sequence
@@ -131,7 +131,7 @@ class RecoveryPhase:
         return None
 
     def _retry_checks(self, factor: int = 1) -> Stall | None:
-        """Repeat `_run_checks`. If they stall, read the data back anyway: a restart could erase a wrong value."""
+        """Rerun the recovery checks, and return any stall. After one, read the data before a restart can repair it."""
         stall = self._run_checks(factor)
         if stall:
             self._last_attempt.read_best_effort()

@@ -44,7 +44,7 @@ class Probes:
         """Whether a node has acknowledged a probe."""
 
     def postpone(self, seconds: float | None = None) -> None:
-        """Make the next probes due after `seconds`, or else after the usual interval."""
+        """Make the next periodic writes due after `seconds`, or else after the usual interval."""
         self._due_s = self._backend.clock.awake_s + (self._interval_s if seconds is None else seconds)
 
     @property
@@ -53,11 +53,11 @@ class Probes:
 
     @property
     def are_idle(self) -> bool:
-        """Whether every probe has completed or timed out."""
+        """Whether every write that this object has sent has completed or timed out."""
         return all(group.idle for group in self._last.values())
 
     def send(self, nodes: Iterable[str]) -> None:
-        """Start one write per shard on each of `nodes` that is safe to write to and has no such write in flight."""
+        """Start one write per shard on each of `nodes`, except if it is down, cut off, deposed or has one in flight."""
         backend = self._backend
         self.postpone()
         if self._workload is None:
@@ -71,7 +71,7 @@ class Probes:
                     self._last[node, key].start(at_once=True)
 
     def finish(self) -> None:
-        """Wait until the probes are idle. A write that is acknowledged after the final reads would stay unchecked."""
+        """Wait for the writes in flight. A write that is acknowledged after the final reads would stay unchecked."""
         while not self.are_idle:
             self._backend.pass_time(self._backend.now_s + POLL_S)
 
@@ -83,7 +83,7 @@ class Probes:
 
 
 def probe_targets(backend: Backend, nodes: Iterable[str], key: str = "") -> list[str]:
-    """Return the running `nodes` that are neither cut off nor a replaced leader. `key` selects the shard.
+    """Return the `nodes` that can safely get a test write: running, not cut off, and no deposed leader of `key`.
 
     With asynchronous replication, a partitioned or deposed primary acknowledges a write and then loses it. A probe sent
     there would fail a test that avoids such writes.
@@ -124,7 +124,7 @@ def _is_cut_off(backend: Backend, node: str) -> bool:
 def single_write(
     backend: Backend, workload: Workload, key: str = "", on_response: Callable[[Operation], None] | None = None
 ) -> OpGenerator:
-    """Yield a new client's requests until one write is sent or a request fails. `on_response` gets each operation."""
+    """Yield one write, after any reads it needs, and stop at the first failure. `on_response` gets each operation."""
     writer = new_writer(backend, workload, key)
     with contextlib.suppress(StopIteration):  # A user's generator may end at any time.
         request = next(writer)

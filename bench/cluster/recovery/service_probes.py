@@ -73,7 +73,7 @@ class ServiceProbes:
             self._keys = shard_keys([record], self._workload) or [ANY_KEY]
 
     def poll(self) -> None:
-        """Scan the new operations, and send probe requests if the test's reads or writes keep going unserved."""
+        """Scan the new operations. If the test's reads or writes keep going unserved, try the nodes with extra ones."""
         backend = self._backend
         since_s = self._polled_s
         self._polled_s = backend.now_s
@@ -88,7 +88,7 @@ class ServiceProbes:
         self._polls = self._polls + 1 if overdue else 0
 
     def wait_past_deadline(self) -> None:
-        """If the test ends in a stall, wait until service resumes or the stall is long enough to count as an outage.
+        """If requests are stalled when the test ends, wait until service resumes or the stall counts as an outage.
 
         This applies to stalls that exceed the unscaled deadline. Otherwise the recovery phase would heal the faults
         first, and a larger ``--timeout-scale`` would turn a failing test into a pass.
@@ -143,7 +143,7 @@ class ServiceProbes:
         return until_done(self._workload.read(key or "probe"), lambda: False)
 
     def _send(self, client: OpGenerator, node: str) -> None:
-        """Run the probe `client` on `node`, with the outage deadline as its request timeout."""
+        """Send the requests of `client` to `node` in the background. Each may wait until it counts as an outage."""
         backend = self._backend
         first_number = next(backend.client_numbers)
         group = backend.client_group([client], [node], Rate(0), self._deadline_s)

@@ -30,7 +30,7 @@ LONG_WAIT_S = 3.0
 class RoundCluster(Cluster):
     """The `Cluster` that a round receives, with `clients` as its background workload.
 
-    Its default timeout exceeds the outage deadline. A wait ends early if a node logs a line that the system config
+    By default, a wait lasts long enough to prove an outage. It ends early if a node logs a line that the system config
     lists as an expected outage.
     """
 

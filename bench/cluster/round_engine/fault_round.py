@@ -25,7 +25,7 @@ LAZY_KINDS = (inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.
 
 
 class Round:
-    """A fault scenario declared with `@fault_round`. `arguments` is one combination of the values in `each`."""
+    """One variant of a `@fault_round` scenario, such as ``full_disk[leader]``. `arguments` has its parameter values."""
 
     def __init__(
         self,

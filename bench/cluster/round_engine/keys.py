@@ -103,7 +103,7 @@ class Keys:
         return self._pools[key.last.node if self._is_sharded else ""]
 
     def _take(self, pool: deque[_Key]) -> _Key | None:
-        """Remove and return the least recently written key, or return None if the pool is not full yet."""
+        """Take the least recently written key out of `pool` for reuse, or return None while the pool needs new keys."""
         with contextlib.suppress(IndexError):  # Other threads take keys too.
             while len(pool) > POOL_SIZE // len(self._pools):
                 key = pool.popleft()
@@ -169,7 +169,7 @@ class Keys:
         return f"key-{next(self._numbers)}"
 
     def _new_value(self, value_bytes: int) -> str:
-        """Return a unique value with `value_bytes` of random padding. With 0, only `LARGE_SHARE` of them are padded."""
+        """Return a unique value with `value_bytes` of random padding. With 0, an occasional value is still large."""
         if not value_bytes and self._rng.random() < LARGE_SHARE:
             value_bytes = self._large_bytes
         text = f"{next(self._numbers)}.{self._rng.randbytes(value_bytes // 2).hex()}"

@@ -195,7 +195,7 @@ class _Group(NamedTuple):
 
 
 class BackgroundClients:
-    """The background clients that all rounds of a case share, and that `Load` controls. `restart` starts them."""
+    """The clients that keep writing and reading through all rounds on one cluster. `restart` starts them."""
 
     def __init__(self, cluster: Cluster, workload: Workload, size: LoadSize) -> None:
         backend = cluster.backend
@@ -338,7 +338,7 @@ class BackgroundClients:
                         break
 
     def queue_spot_checks(self, since_s: float) -> None:
-        """Queue a sample of keys that are no longer written for each node's readers to verify.
+        """Make each node's background readers read a sample of keys that are no longer written, to find lost writes.
 
         The sample favours keys that the writers have stopped using since `since_s`.
         """
@@ -357,11 +357,11 @@ class BackgroundClients:
         return self.workload.generator(number, random.Random(f"{self._backend.plan.seed}/client/{number}"))
 
     def writer(self, value_bytes: int = 0) -> OpGenerator:
-        """Return a request generator that writes pooled keys, or the workload's own client if it has no `write`."""
+        """Return a generator of background writes, or of the workload's usual requests if it cannot write one key."""
         return self.keys.writer(value_bytes) if self.workload.write else self.workload_client()
 
     def _reader_on(self, node: str) -> ClientGenerator:
-        """Yield reads of the newest write. After each success, also read one key from `queue_spot_checks`."""
+        """Yield reads of the newest write. After each success, also read one older key that is queued for `node`."""
         read = self.workload.read
         while read:
             # Choose the key at send time. One chosen before the pause would be too old to expose a slight lag.

@@ -138,7 +138,7 @@ class RoundRunner:
     # The decisions that a subclass may override
 
     def _plan_rounds(self, body: Rounds) -> Iterable[PlannedRound]:
-        """Return the rounds to run, with repetitions, and record in the timeline how many a VALID run needs."""
+        """Return the rounds to run, with repetitions. Record the planned number, to detect a run that ends early."""
         self._backend.timeline.record(RoundsPlanned(self._cluster.now_s, len(body.rounds)))
         repeatable = body.rounds[1:] if self._backend.state.is_forming else body.rounds
         return body.rounds + repeatable * (body.repeat - 1)
@@ -152,7 +152,7 @@ class RoundRunner:
         return is_incomplete and self._fail_fast.has_failed and self._verdict is not Verdict.CRASH
 
     def _end_case(self, why_skipped: str) -> None:
-        """Run the recovery phase, then a full restart unless INVALID. `why_skipped` is why any rounds were omitted."""
+        """Check recovery, and again after a full restart unless INVALID. `why_skipped` says why rounds were omitted."""
         if self._verdict is Verdict.INVALID:
             self._record_stop(f"the run was already {self._verdict}", StopCause.INVALID)
             # The reads tell a stale read from a lost write. A diverged cluster would stall every further step.
