@@ -100,7 +100,7 @@ def one_port_dies(cluster: Cluster, context: RoundContext) -> None:
 
 
 def wait_until_rejoined(cluster: Cluster, context: RoundContext, node: str) -> None:
-    """Wait until `node` has caught up and serves writes or follows a leader, and record that as a precondition."""
+    """Wait until `node` has caught up and serves writes or follows a leader, and record that the round saw this."""
     all_serve = context.load.all_serve
     has_written = cluster.writes_condition(1, on=node)
     statuses = [status for status in cluster.statuses().values() if status]

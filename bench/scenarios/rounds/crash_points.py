@@ -48,7 +48,7 @@ ChangeFiles = Callable[[Callable[[], bool]], None]
 
 
 class CrashPointTrigger:
-    """A trigger that injects `fault` on `node` at a crash point, which is one kind of file syscall.
+    """A trigger that injects `fault` on `node` at a crash point: one kind of file syscall, such as a snapshot rename.
 
     A replay uses the crash point stored in the case. Otherwise it is drawn as the syscalls occur.
     """

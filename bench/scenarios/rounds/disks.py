@@ -43,7 +43,7 @@ def torn_write(cluster: Cluster, context: RoundContext) -> None:
 
 
 def run_disk_fault(cluster: Cluster, context: RoundContext, fault: FullDisk | FailedFsync) -> None:
-    """Inject `fault`, and write for up to 3 s until it hits. Then repair the disk, and make its node lead."""
+    """Inject `fault`, and write for up to 3 s until a syscall fails. Then repair the disk, and make its node lead."""
     node = fault.node
     cluster.begin(fault)
     with context.load.flooded(2, value_bytes=2000):

@@ -22,7 +22,7 @@ ELECTS = ("cut", "leader", "one_leader")
 
 
 def wait_for_winner(cluster: Cluster, context: RoundContext, among: Sequence[str]) -> str:
-    """Wait up to four election times until one of `among` claims to lead, even before a commit, and return it."""
+    """Wait up to four usual failover times until one of `among` claims to lead, even before a commit, and return it."""
 
     def find_winner() -> str | None:
         return next((node for node in among if status_of(cluster, node).leader == node), None)
@@ -31,7 +31,7 @@ def wait_for_winner(cluster: Cluster, context: RoundContext, among: Sequence[str
 
 
 def depose(cluster: Cluster, context: RoundContext, leader: str) -> None:
-    """Wait up to two election times for `leader`, which lacks a majority, to step down. Otherwise restart it."""
+    """Make `leader`, which lacks a majority, step down: wait up to twice the usual failover time, then restart it."""
     has_stepped_down = cluster.wait(2 * context.election_s, until=lambda: status_of(cluster, leader).leader != leader)
     if not has_stepped_down:
         context.hard_stop(leader, restart=True)

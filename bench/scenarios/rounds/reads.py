@@ -139,7 +139,7 @@ def delay_all_links(cluster: Cluster, latency_ms: int) -> None:
 
 
 def observe_early_reads(cluster: Cluster, context: RoundContext, nodes: Collection[str], since_s: float) -> None:
-    """Record as the round's precondition whether `nodes` got a read between `since_s` and their next write."""
+    """Record whether the round met its aim: since `since_s`, `nodes` got a read before they acknowledged a write."""
     writes = [write for write in cluster.history.writes if write.invoked_s >= since_s and write.node in nodes]
     first_write_s = min(write.completed_s for write in writes)
     is_early = any(read.invoked_s < first_write_s for read in reads_on(cluster, nodes, since_s))
@@ -182,7 +182,7 @@ def leaders_take_turns(cluster: Cluster, context: RoundContext) -> None:
 
 
 def wait_until_back(cluster: Cluster, context: RoundContext, node: str) -> None:
-    """Wait until a node that was cut off serves, or names a leader if only leaders serve."""
+    """Wait until a node that was cut off acknowledges a write or, if only leaders accept writes, reports a leader."""
     if context.load.all_serve:
         cluster.wait_for_writes(1, on=node)
         return

@@ -48,7 +48,7 @@ def _call(method: str, /, *arguments: object, **keywords: object) -> MethodCall:
 
 
 def run_steps(cluster: Cluster, all_steps: Iterable[Step]) -> None:
-    """Run the steps. Raises WaitTimeoutError if a wait times out, and UserError for a step that spawns a program."""
+    """Replay recorded steps. Raises WaitTimeoutError if a wait times out, and UserError if a step spawns a program."""
     objects: dict[str, object] = {"cluster": cluster}
     nodes: dict[str, str] = {}
     for step in all_steps:

@@ -70,7 +70,7 @@ def derive_steps(
 
 
 def _with_responses(evidence: Evidence) -> Iterator[UserCommand]:
-    """Yield the user's commands. Requests of external clients are completed with their outcome and response time."""
+    """Yield the user's commands, adding the outcome and response time to each request from the user's own client."""
     responses = {response.number: response for response in evidence.records(UnrecordedResponse)}
     for record in evidence.records(UserCommand):
         if record.request_number is None:
@@ -314,7 +314,7 @@ class _Derivation:
             self._is_recovering = True
 
     def _with_aliases(self, command: Command) -> Step:
-        """Replace node names with aliases. A heal reuses its fault's aliases, even after an election."""
+        """Replace node names with aliases such as ``leader_1``. A heal keeps those of its fault, despite elections."""
         if isinstance(command, steps.Heal):
             node = command.node and self._naming_at_fault(command.node)(command.node)
             links = tuple(link.renamed(self._naming_at_fault(*link)) for link in command.links)
@@ -325,7 +325,7 @@ class _Derivation:
         return step
 
     def _naming_at_fault(self, *nodes: str) -> Callable[[str], str]:
-        """Return a function from node name to alias, as of the last fault that named all `nodes`, or else as of now."""
+        """Return a lookup of the aliases, such as ``leader_1``, that `nodes` had at their last joint fault, or now."""
         for aliases in reversed(self._aliases_at_faults):
             if aliases.keys() >= set(nodes):
                 return aliases.__getitem__
@@ -402,7 +402,7 @@ class _NodeAliases:
         return self._aliases.get(node, node)
 
     def elect(self, leader: str, other_than: str | None, for_s: float | None, rivals: Collection[str]) -> None:
-        """Add a step that waits for a leader `other_than` that node, and give `leader` an alias such as ``leader_2``.
+        """Add a step that waits for any leader but `other_than`, and give `leader` an alias such as ``leader_2``.
 
         The nodes in `rivals` lose their aliases, because one of them may win on replay.
         """

@@ -195,7 +195,7 @@ def _steps(commands: Sequence[UserCommand], until_s: float, evidence: Evidence, 
 
 
 def _timed_steps(commands: Sequence[UserCommand], until_s: float, evidence: Evidence, case: Case) -> tuple[Step, ...]:
-    """Convert commands to steps. Append a wait until `until_s`, unless the last command is a synchronous request."""
+    """Convert commands to replay steps, and add a wait until `until_s` unless the last one awaits a response."""
     ordered = sorted(commands, key=lambda record: record.since_s)
     statuses = list(evidence.records(Status))
     has_one_leader = any(status.role == "Leader" for status in statuses) and not any(status.key for status in statuses)
