@@ -86,7 +86,7 @@ class LiveApplication(LiveProgram):
         return f"{state}; last output: {lines[-1] if lines else 'nothing'}"
 
     def maintain(self) -> None:
-        """Shift the clocks of new processes, resume those stopped at exec, and detect an exit."""
+        """Apply an active clock jump to new processes, resume those waiting for it, and record any exit."""
         stopped = [pid for pid in self.pids() if proc.state(pid) == proc.STOPPED] if self._has_stopped_at_exec else []
         super().maintain()
         if stopped:
@@ -101,7 +101,7 @@ class LiveApplication(LiveProgram):
         super().enforce_on_process(previous, state)
 
     def _stop_at_exec_if_needed(self, interceptor: SyscallInterceptor) -> None:
-        """During a clock jump, stop processes after exec (which resets their clock) until `maintain` shifts it."""
+        """During a clock jump, suspend each process after exec, which undoes the jump, until it is applied again."""
         interceptor.stops_after_exec = bool(self.faults.clock_offset_s) and seccomp.can_stop_after_call()
         self._has_stopped_at_exec |= interceptor.stops_after_exec
 

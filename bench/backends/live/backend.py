@@ -463,7 +463,7 @@ class LiveBackend(Backend):
 
 
 class LiveCluster(Cluster):
-    """A `Cluster` of real processes. `on_error` goes to `Injector`, and the other arguments to `LiveBackend`."""
+    """A `Cluster` of real processes. If `on_error(error)` is true, faults outlast a ``with`` block that raised."""
 
     def __init__(self, plan: Plan, recording: RunFiles, *, on_error: OnError | None = None, **options: Any) -> None:
         self.backend: LiveBackend = LiveBackend(plan, recording, **options)

@@ -33,7 +33,7 @@ def unsupported_here(system: SystemSpec) -> frozenset[str]:
 
 
 def why_no_interceptor(need: str) -> str | None:
-    """Return why the syscall interceptor is unavailable, or None if it works or `need` does not use it."""
+    """Return why this machine cannot intercept syscalls as the capability `need` requires, or else None."""
     why = syscall_probe.why_unavailable() if need in NEEDS_INTERCEPTOR else None
     if why is not None:
         return f"disk faults and applications need the syscall interceptor: {why}"

@@ -23,7 +23,7 @@ MAX_KEPT_BYTES = 16 << 20
 
 
 def power_loss_hits(node: str, loss: DataLoss, *, is_unused: bool) -> Hits:
-    """Count the unsynced bytes that a power loss discarded. `missed` says why if it did not reach the node's files.
+    """Return how many unsynced bytes a power loss discarded and, if it missed the node's files, the reason.
 
     `is_unused` means that clients have written, but no node's data folder has changed.
     """
@@ -69,7 +69,7 @@ class LiveDisks(Disks):
         return self._system.definition.compacts_after(self._plan)
 
     def state(self, node: str) -> dict[object, tuple[int, int]]:
-        """Return (size, mtime in ns) of each file in the node's data folder, by path. A copy preserves both."""
+        """Return (size, mtime in ns) of each file in the node's data folder, by path, to detect changes to its data."""
         files = walk(self._nodes[node].plan.data).items()
         return {path: (file.st_size, file.st_mtime_ns) for path, file in files if stat.S_ISREG(file.st_mode)}
 
@@ -108,7 +108,7 @@ class LiveDisks(Disks):
                 copy_data(plan.data / name, plan.folder / f"power-loss-{at_s:.1f}" / name, MAX_KEPT_BYTES)
 
     def _is_stateless(self, node: str) -> bool:
-        """Return whether no node with this node's role has data files, although nodes with another role do."""
+        """Return whether the node's role in the system config, such as proxy, stores no files while another does."""
         stateful_roles = {role for other, role in self._system.definition.roles.items() if self.state(other)}
         return bool(stateful_roles) and self._system.definition.roles[node] not in stateful_roles
 

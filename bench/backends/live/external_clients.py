@@ -46,7 +46,7 @@ class ExternalClients:
 
     @contextlib.contextmanager
     def relayed(self, plans: Mapping[str, NodePlan]) -> Iterator[list[Route]]:
-        """Run a relay for each client port until the block ends, and yield the routes that lead through them."""
+        """During the block, record external clients' writes with a TCP relay per client port. Yield their routes."""
         ports = []
         for plan in plans.values():
             for name, proxy in plan.proxies.items():
@@ -63,17 +63,17 @@ class ExternalClients:
                 relay.close()
 
     def via_relay(self, route: Route) -> Route:
-        """Start a relay in front of the route's node, and return the route through it. It stops when `relayed` ends."""
+        """Start a TCP relay that records the writes sent over `route`, and return the route that leads through it."""
         relay = Relay(route.upstream, partial(_Connection, self, route.link))
         self._relays.append(relay)
         return replace(route, via=relay.address)
 
     def inodes(self) -> set[int]:
-        """Return the inode numbers of the sockets that connect the relays to the nodes."""
+        """Return the inodes of the relays' sockets to the nodes, to tell them from clients that bypass the proxies."""
         return set[int]().union(*(relay.inodes for relay in self._relays))
 
     def report(self, link: Link, write: Write) -> Complete:
-        """Record an external client's write, and return the callback for its outcome.
+        """Record a write by an external client, such as curl. Return the function to call with its outcome.
 
         The timeline omits reads, and writes that the test is already recording in a `Cluster.record` block.
         """
@@ -108,7 +108,7 @@ class ExternalClients:
         self._timeline.record(UnrecordedResponse(self._timeline.clock(), number, outcome is Outcome.FAILED))
 
     def note_discovery(self, node: str, response: bytes) -> bool:
-        """If a response reveals a port at which the client's writes would go unseen, record that and return True."""
+        """If the response to an external client names a port where writes go unrecorded, note that and return True."""
         if self._unwatched_port is None or not self._unwatched_port.search(response):
             return False
         self._timeline.record(AddressDiscovered(self._timeline.clock(), node))
@@ -116,7 +116,7 @@ class ExternalClients:
 
 
 def _accounts_for(recorded: Request, write: Write) -> bool:
-    """Return whether `recorded`, a request from `Cluster.record`, accounts for the `write` seen on the wire."""
+    """Return whether the `write` seen on the wire may be the request that the test has `recorded` itself."""
     if not isinstance(recorded, REQUEST_TYPES):
         return not isinstance(recorded, Invoke)
     if not isinstance(recorded, WriteRequest):

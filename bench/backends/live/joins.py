@@ -50,7 +50,7 @@ class JoinManager:
                 state.timeline.record(Evicted(state.now_s, node, is_back=node in previous))
 
     def call(self, backend: Backend, request: Request, send: Callable[[Request], Response]) -> Response:
-        """Return `send(request)`. If the system joins nodes before they start, a `Join` also wipes and starts one."""
+        """Send the request with `send`. In systems such as etcd, a `Join` also wipes and starts the joining node."""
         if isinstance(request, Join) and self._joins_before_start and self._may_have_to_join(request.node):
             return self._add(backend, request.node, send)
         return send(request)

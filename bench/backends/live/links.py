@@ -44,9 +44,9 @@ SUSPENSION_POLL_S = stalls.MIN_STALL_S / 4
 
 
 class LiveLinks(Links):
-    """The links between `nodes`, `applications` and clients, which work only while they are `opened`.
+    """The proxied links between nodes, applications and clients, on which network faults act.
 
-    `proxies` and `faults` raise RuntimeError before the links are opened, and stay readable afterwards.
+    `proxies` and `faults` raise RuntimeError before the `opened` block, and stay readable after it.
     """
 
     def __init__(
@@ -289,7 +289,7 @@ class LiveLinks(Links):
     # Bypasses
 
     def scan_bypasses(self) -> frozenset[Link]:
-        """Record new bypasses, and return every link to a node whose traffic has bypassed Toxiproxy so far."""
+        """Record traffic that avoids Toxiproxy, and so its faults. Return all links to nodes bypassed so far."""
         programs = self._programs()
         pids = {name: program.pids() for name, program in programs.items()}
         interceptors = {name: program.interceptor for name, program in programs.items()}
@@ -321,14 +321,14 @@ class LiveLinks(Links):
         return any(select(self._timeline, RoundsPlanned))
 
     def scan_in_background(self) -> None:
-        """Run `scan_bypasses` in a thread, after the previous scan. With `scans_rarely`, skip it if that still runs."""
+        """Start a scan for traffic that avoids the proxies. If one is running, wait, or skip with `scans_rarely`."""
         is_busy = self.scans_rarely and self._last_scan and not self._last_scan.done()
         if any(node.pid for node in self._nodes.values()) and not is_busy:
             self.wait_for_scan()
             self._last_scan = self._scanner.submit(self.scan_bypasses)
 
     def wait_for_scan(self) -> None:
-        """Wait for the background scan and re-raise its error, such as a full disk."""
+        """Wait for the background scan for traffic that avoids the proxies, and re-raise any error from it."""
         if self._last_scan is not None:
             self._last_scan.result()
 

@@ -34,7 +34,7 @@ NOT_RECEIVED = re.compile(
 
 
 class MergedLog(logging.FileHandler):
-    """A handler that logs to `file`, with times since the monotonic `zero_s`. Records need a `node` field."""
+    """The log file shared by all nodes, with times since the monotonic `zero_s`. Records need a `node` field."""
 
     def __init__(self, file: Path, zero_s: float) -> None:
         super().__init__(file, delay=True)

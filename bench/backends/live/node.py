@@ -174,10 +174,10 @@ class LiveNode(LiveProgram):
         return f"{self.state}; last output: {lines[-1] if lines else 'nothing'}"
 
     def accept_exit(self) -> None:
-        """Do nothing: a node's exit is a crash unless the system config lists it in `expected`."""
+        """Do nothing: a test can excuse only an application's exit. For nodes, use `expected` in the system config."""
 
     def check(self) -> None:
-        """Do nothing: the checks report a node's exit."""
+        """Do nothing. An application raises here if it has failed, but the run's checks report a node's crash."""
 
     # Starting and stopping
 
@@ -197,7 +197,7 @@ class LiveNode(LiveProgram):
         self.enforce_on_disk(HEALTHY, self.faults)
 
     def note_version(self) -> None:
-        """Start tracking the node's program files if this is its first start or its version has changed."""
+        """At the node's first start or a change of version, begin tracking its program files to verify upgrades."""
         launch = self._system.launch_settings(self.plan)
         last = self._footprint
         if launch and (last is None or last.version != launch.version):
@@ -275,7 +275,7 @@ class LiveNode(LiveProgram):
     # Faults
 
     def assume_synced(self) -> None:
-        """Treat the node's files as fsynced, so that they survive a power loss. Does nothing without an interceptor."""
+        """Treat the node's files as fsynced, so that they survive a power loss, if this machine can inject one."""
         if "interceptor" not in host.LACKS:
             self.synced.assume_synced()
 

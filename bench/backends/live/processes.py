@@ -40,10 +40,10 @@ MAX_RESTARTS = 2
 
 
 class LiveProcesses(Processes):
-    """The processes of `nodes` and `applications`.
+    """The starts, stops and crash handling of a live cluster's nodes and applications.
 
-    A node is restarted after an expected exit. A crash raises NodeCrashedError in the current wait, except inside
-    `supervised` or `unsupervised`.
+    A node is restarted after an expected exit. A crash raises NodeCrashedError in the current wait, except that a
+    `supervised` block restarts the node, and an `unsupervised` block leaves it down.
     """
 
     injector: Injector
@@ -74,9 +74,9 @@ class LiveProcesses(Processes):
     def opened(
         self, before_start: Callable[[str], None], poll_statuses: Callable[[], object]
     ) -> contextlib.AbstractContextManager[object]:
-        """Return a context manager that kills all nodes on exit, and register two callbacks that may send requests.
+        """Store the two callbacks, and return a context manager that kills all nodes and applications at its end.
 
-        `before_start` runs before each node starts. `poll_statuses` refreshes the membership after an exit.
+        `before_start` runs before each node starts. `poll_statuses` refreshes the membership after a node exits.
         """
         self._before_start = before_start
         self._poll_statuses = poll_statuses
@@ -165,7 +165,7 @@ class LiveProcesses(Processes):
         return self._run_stop(program.kill_or_reap) if program.incarnation else None
 
     def _run_stop(self, stop: Callable[[], T]) -> T:
-        """Call `stop` to end processes. First scan their sockets for proxy bypasses, and then update the proxies."""
+        """Call `stop` to end processes, after checking their sockets for traffic that avoided the proxies."""
         if not (self._state.lifecycle.is_open and self._links.scans_rarely):
             self._links.scan_bypasses()
         self._links.proxies.count_bytes()
@@ -283,9 +283,9 @@ class LiveProcesses(Processes):
                 self._adopt_signal(node)
 
     def _adopt_signal(self, node: str) -> None:
-        """Begin or end the fault that matches a signal sent from outside the bench.
+        """If the user has signalled the node, as with `kill -STOP`, begin or end the matching fault.
 
-        Inside `supervised`, a new fault is healed at once.
+        While crashed nodes are restarted automatically (`supervised`), a new fault is healed at once.
         """
         lifecycle = self._state.lifecycle
         signalled = self[node].signal_from_outside() if lifecycle.is_open and lifecycle.has_been_ready else None
@@ -312,7 +312,7 @@ class LiveProcesses(Processes):
         return self._with_crash_policy("restart")
 
     def unsupervised(self) -> contextlib.AbstractContextManager[None]:
-        """Keep crashes from interrupting waits during the block. In an interactive run, the user handles them."""
+        """During the block, leave crashed nodes down without raising NodeCrashedError, as in an interactive run."""
         return self._with_crash_policy("ignore")
 
     @contextlib.contextmanager
@@ -326,7 +326,7 @@ class LiveProcesses(Processes):
             self._on_crash = previous
 
     def poll(self, condition: Callable[[], T | None], what: str) -> T | None:
-        """Return `condition()`. If it is falsy, reap exited nodes, and raise NodeCrashedError if one has crashed."""
+        """Return `condition()`, for one poll of a wait. If it is falsy and a node crashed, raise NodeCrashedError."""
         # Look first, so that the condition sees these exits: it may wait for one, or raise DidNotStartError.
         exited = self._exited()
         result = condition()
@@ -345,7 +345,7 @@ class LiveProcesses(Processes):
         return result
 
     def _exited(self) -> list[str]:
-        """Return the nodes that have exited and are not reaped yet, unless the end of a fault will restart them."""
+        """Return the nodes whose exit is not recorded yet, except those that restart when a fault ends."""
         exited = (node for node in self._nodes.values() if node.has_exited)
         return [node.name for node in exited if node.faults.may_start and not node.faults.may_stop_node]
 
@@ -354,7 +354,7 @@ class LiveProcesses(Processes):
         return [name for name, node in self._nodes.items() if node.incarnation is None]
 
     def _reap(self, nodes: Iterable[str]) -> None:
-        """Record these nodes' exits. Restart a member if its exit was expected, or inside a `supervised` block."""
+        """Record these nodes' exits. Restart a member if its exit was expected, or if crashes cause restarts too."""
         for node in nodes:
             with self.faults.lock:
                 self._adopt_signal(node)

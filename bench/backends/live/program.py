@@ -56,7 +56,7 @@ class LiveProgram:
 
     @property
     def has_exited(self) -> bool:
-        """Whether the process has ended but is not reaped yet."""
+        """Whether the process has ended, and the bench has yet to record its exit."""
         incarnation = self.incarnation
         return incarnation is not None and not incarnation.process.alive
 

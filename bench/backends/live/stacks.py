@@ -65,7 +65,7 @@ class LiveStacks(Stacks):
         return dumped
 
     def dump_at_outages(self, stopping: threading.Event) -> None:
-        """Until `stopping` is set, dump all stacks whenever an outage is detected. An earlier dump could cause one."""
+        """Dump the nodes' thread stacks at each outage until `stopping`. Dumping sooner could itself cause one."""
         state = self._state
         pause_s = POLL_S
         while not stopping.wait(pause_s) and len(self._outages_s) < MAX_OUTAGES:

@@ -40,7 +40,7 @@ class RunFiles(Recorder, Protocol):
 
 
 class LiveState(ClusterState):
-    """A live cluster's state, with its system adapter, files and ports. Its evidence includes the machine's stalls."""
+    """The state that all parts of a live cluster share, including its system adapter, files and ports."""
 
     def __init__(self, plan: Plan, recording: RunFiles, needs: Collection[str], left_out: Collection[str]) -> None:
         self.spec = SystemSpec.parse(plan.system)
@@ -68,7 +68,7 @@ class LiveState(ClusterState):
         self._stalls_lock = threading.Lock()
 
     def read_clock(self) -> tuple[float, float]:
-        """Return the seconds since the run began, and the total seconds for which the machine has stalled the bench."""
+        """Return the seconds since the run began, and the total seconds that the bench was frozen, as by a suspend."""
         monotonic_s, stalled_s = stalls.CLOCK.read()
         return monotonic_s - self.recording.zero_s, stalled_s
 
@@ -85,7 +85,7 @@ class LiveState(ClusterState):
                 self.timeline.record(BenchStalled(stall.until_s - zero_s, stall.since_s - zero_s, stall.lasted_s))
 
     def discard_old_evidence(self) -> None:
-        """Drop evidence older than `retention_s` from memory, but not from disk. Call this periodically."""
+        """Drop operations and timeline records older than `retention_s` from memory only. Call this periodically."""
         now_s = self.now_s
         if self.retention_s is not None and now_s >= self._discarded_s + DISCARD_INTERVAL_S:
             self._discarded_s = now_s

@@ -44,7 +44,7 @@ class StatusLog:
         self._lock = threading.Lock()
 
     def record(self, status: Status, incarnation: object) -> None:
-        """Record the status, unless the same process (`incarnation`) last reported it and the leader is unchanged."""
+        """Add the status to the timeline if it, the node's process (`incarnation`) or the leader has changed."""
         content = replace(status, at_s=0, since_s=0, applied_index=status.applied_index if status.digest else 0)
         with self._lock:
             last = self._last.get((status.node, status.key))
@@ -60,7 +60,7 @@ class StatusLog:
                     self.note_change()
 
     def record_client_error(self, node: str, error: str) -> None:
-        """Record when status queries to `node` start or stop failing in client code. `error` is "" otherwise."""
+        """Record when client code starts failing to read the node's status, or recovers (`error` is then "")."""
         with self._lock:
             if self._unreadable.get(node, False) != bool(error):
                 self._unreadable[node] = bool(error)
@@ -90,7 +90,7 @@ class StatusLog:
         self._took_s = self._polled_s - began_s
 
     def poll(self, backend: Backend, nodes: Sequence[str], *, at_once: bool = False) -> None:
-        """Record the statuses of `nodes` and, if due or `at_once`, their digests at the lowest applied index."""
+        """Record the nodes' statuses and, if due or `at_once`, their state hashes at an index that all have applied."""
         since_s = backend.now_s
         statuses = [backend.status(node) for node in nodes]
         if len(nodes) == len(backend.nodes):

@@ -51,7 +51,7 @@ class ToxiproxyApi:
             self._is_closed = True
 
     def _relay(self, network: ToxiproxyNetwork, source: str, client: socket.socket) -> None:
-        """Serve one request. A client that leaves early, or does not speak HTTP/1, only loses its connection."""
+        """Forward one HTTP request to Toxiproxy's API, and send back the response. Ignore a broken or malformed one."""
         with client, suppress(OSError, httptools.HttpParserError, httptools.HttpParserUpgrade):
             if request := _RequestReader().read(client):
                 client.sendall(self._respond(network, source, request))
@@ -85,7 +85,7 @@ class ToxiproxyApi:
                 commands.append(Inject(added))
 
     def _heal_commands(self, link: Link, kind: type[LinkFault]) -> Iterator[Command]:
-        """Yield commands that replay the end of one fault: heal all `kind` faults on `link`, and re-inject the rest."""
+        """Yield commands that end one `kind` fault on `link` in a replay: heal all, then re-inject the others."""
         yield Heal(links=(link,), only=kind.__name__)
         for injection in self.injector.active(link):
             if isinstance(injection.fault, kind):

@@ -17,9 +17,9 @@ MAX_EVENT_LENGTH = 300
 
 
 class Triggers:
-    """Runs the callback of each armed `Watch` when a node makes a matching file syscall or logs a matching line.
+    """A dispatcher that runs a callback, such as a kill, when a node makes a given file syscall or logs a given line.
 
-    Each watch fires at most once, in its own thread. Thread-safe.
+    Each subscription (`Watch`) fires at most once, in its own thread. Thread-safe.
     """
 
     def __init__(self, nodes: Mapping[str, LiveNode], faults: ActiveFaults[str, NodeState], timeline: Timeline) -> None:
@@ -33,7 +33,7 @@ class Triggers:
 
     @contextlib.contextmanager
     def armed(self, watch: Watch) -> Iterator[None]:
-        """Arm `watch` during the block. On exit, wait for its callback if it fired, and re-raise any error from it."""
+        """During the block, let a syscall or log line fire `watch`. Then await its callback, and re-raise any error."""
         with self._lock:
             self._armed.append(watch)
             self._connect()
@@ -54,7 +54,7 @@ class Triggers:
             node.watcher.on_call = partial(self.on_event, name) if is_needed else None
 
     def on_event(self, node: str, event: FileSyscall | str) -> Breakpoint | None:
-        """Fire the first armed watch that matches this syscall or log line.
+        """Start the callback of the first subscription (`Watch`) that is waiting for this syscall or log line.
 
         For a matching syscall, returns the `Breakpoint` at which the node is to stop, and otherwise None.
         """

@@ -37,7 +37,7 @@ def first_versions(system: SystemSpec, nodes: Sequence[str]) -> Iterator[tuple[s
 
 
 def fetch_version(system: SystemSpec, name: str | None) -> SystemDefinition:
-    """Install and return the version `name` of `system`, or its last one. Raises UserError for another system."""
+    """Install and return the version `name`, or the last one listed. Raises UserError if it is not of `system`."""
     version = (SystemSpec.parse(name) if name else system.versions[-1]).absolute()
     definition = version.definition
     if not version.is_third_party or version.source != system.absolute().source:

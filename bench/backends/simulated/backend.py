@@ -114,7 +114,7 @@ class SimulatedBackend(Backend):
     def poll_statuses(self, *, at_once: bool = False) -> None:
         """Record the status of each leader, and of each other node whose status has changed.
 
-        Without `at_once`, does nothing if the observer already checks every published status.
+        Without `at_once`, does nothing if the simulator's hooks (`Observer`) already check every status change.
         """
         if not at_once and self.simulator.observer.checks_statuses:
             return
@@ -131,7 +131,7 @@ class SimulatedBackend(Backend):
         return last is None or msgspec.structs.replace(last, at_s=status.at_s, since_s=status.since_s) != status
 
     def _poll_status(self, node: str) -> Status | None:
-        """Return the node's `Status` record, or None if it is down or paused. Five times faster than `status`."""
+        """Return the node's status as a timeline record, or None if it is down or paused. Faster than `status`."""
         simulated = self.simulator.nodes[node]
         if simulated.process is None or simulated.process.paused:
             return None
@@ -204,7 +204,7 @@ class SimulatedBackend(Backend):
 
 
 class SimulatedCluster(Cluster):
-    """A `Cluster` in virtual time. `on_error` goes to `Injector`, and the other arguments to `SimulatedBackend`."""
+    """A `Cluster` in virtual time. If `on_error(error)` is true, faults outlast a ``with`` block that raised."""
 
     def __init__(
         self, plan: Plan, recorder: Recorder | None = None, *, on_error: OnError | None = None, **options: Any

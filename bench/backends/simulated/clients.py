@@ -13,7 +13,7 @@ Call = Callable[[int, str, Request, Callable[[Operation], None]], None]
 
 
 class SimulatedClientGroup(ClientGroup):
-    """Clients that run as events of the `engine`. `resolve` maps a name or role to a node."""
+    """Background workload clients in virtual time. `resolve` maps a name or a role such as "leader" to a node."""
 
     def __init__(
         self, engine: Engine, call: Call, clients: Sequence[ClientState], *, rate: Rate, resolve: Callable[[str], str]

@@ -113,8 +113,8 @@ class SimulatedDisk:
     def kill(self, *, torn: bool = False) -> DiskWrite | None:
         """Interrupt the pending write as a kill does, and return the part that became durable, if any.
 
-        Without `torn`, the whole write survives with probability 1/2. With it, none does if the disk is
-        `transactional`, and otherwise a random prefix of its entries.
+        Without `torn`, the whole write survives with probability 1/2. With `torn`, a random prefix of its entries
+        survives, or nothing if the disk is `transactional` or the write has a snapshot.
         """
         write, self._pending = self._pending, None
         if write is None:

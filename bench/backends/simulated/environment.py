@@ -42,7 +42,7 @@ class Environment:
         self._outstanding: dict[int, ClientCall] = {}
 
     def add_to_digest(self, at_s: float, node: str, event: object) -> None:
-        """Add a message or trace record to the run's hash. It must have no prose: rewording would change the hash."""
+        """Add an event to the hash that shows whether two runs are identical. Keep out text that may be reworded."""
         self.run_digest.update(self._encode((at_s, node, event)))
 
     def log_line(self, node: str, line: str) -> None:

@@ -65,9 +65,9 @@ class SimulatedHttpServer:
             callback(argument)
 
     def answer(self, answer: ClientResponse) -> None:
-        """Pass the server's response to the waiting handler.
+        """Pass the Raft server's result to the HTTP handler that is waiting to reply to the client.
 
-        Only responses that depend on a lease are delayed. Delaying others would only slow exploration, by 1%.
+        A reply that depends on a read lease gets a random delay, during which the lease may expire.
         """
         request: ClientCall = answer.to
         waiting = self._waiting.pop(id(request), None)

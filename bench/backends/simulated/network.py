@@ -56,7 +56,7 @@ class Envelope(msgspec.Struct, frozen=True, gc=False):
 
 
 class BufferLimits(NamedTuple):
-    """A link's buffer limits, as in `node.transport`."""
+    """The limits on a simulated link's bytes in flight and queued messages, modelled on the real transport."""
 
     unanswered_bytes: int = 1024 * 1024
     """Maximum bytes in flight; further messages queue. A single message may exceed it."""
@@ -111,7 +111,7 @@ class Stream:
 
 
 def _ignore(item: Any) -> None:
-    """Do nothing. Client connections are closed by the simulator's `reset_connections`."""
+    """Discard a connection event of a client link. The simulator closes client connections separately."""
 
 
 @dataclass(slots=True, eq=False)
@@ -291,7 +291,7 @@ class SimulatedNetwork(Links):
         raise UnsupportedError("simulated nodes have no ports")
 
     def deliver_to(self, receivers: Mapping[str, Receive]) -> None:
-        """Set the callback for messages to each node and to `CLIENT`. A node's also gets its connection events."""
+        """Set the callbacks that receive messages, by node name or `CLIENT`. Nodes also get their connection events."""
         for link, simulated in self.links.items():
             simulated.receive = receivers[link.target]
             if CLIENT not in link:
@@ -319,7 +319,7 @@ class SimulatedNetwork(Links):
                 links[node].reset(peer_down=True)
 
     def settled_s(self) -> float:
-        """Return the virtual time at which the last in-order message between nodes arrives. It may be in the past."""
+        """Return the virtual time, possibly past, by which all sent peer messages arrive, except reordered ones."""
         arrivals_s = [simulated.stream.last_s for link, simulated in self.links.items() if CLIENT not in link]
         return max(arrivals_s, default=0.0)
 

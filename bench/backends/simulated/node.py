@@ -36,7 +36,7 @@ CONNECTION_LOG_LINES = {
 
 
 class ObservedMachine(StateMachine):
-    """A state machine that reports each applied command to the observer."""
+    """A state machine that reports each applied command to the simulator's hooks, for invariant checks."""
 
     def __init__(self, name: str, simulator: Environment) -> None:
         super().__init__(simulator.parts.store)
@@ -219,7 +219,7 @@ class SimulatedNode:
                 callback()
 
     def trace(self, records: Sequence[Transition]) -> None:
-        """Append the records to the trace as a real node writes them, with times on the simulator's clock."""
+        """Append Raft events to the node's trace in a real node's format, converting their times to virtual time."""
         when = self.clock.when
         simulator = self._simulator
         for record in records:

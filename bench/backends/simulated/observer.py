@@ -24,7 +24,7 @@ PeerItem = Message | PeerUnreachable
 
 
 class Observer:
-    """A base class whose hooks do nothing. `at_s` is virtual time in seconds.
+    """Hooks that the simulator calls on each event, for a subclass to check invariants. `at_s` is virtual time.
 
     `raft` and `clock` are the node's own objects. They are read-only here and stay current until the process ends.
     """
@@ -42,7 +42,7 @@ class Observer:
         """Handle the loss of a stopped node's disk. `content` is empty, or comes from a backup."""
 
     def clocks_differ(self) -> None:
-        """Handle clock drift beyond what leases tolerate."""
+        """Handle the nodes' clock rates drifting so far apart that read leases are no longer safe."""
 
     def stepped(self, name: str, raft: Raft, effects: Effects, at_s: float, inbox: Sequence[PeerItem] = ()) -> None:
         """Handle a Raft step before its effects are persisted or sent. `inbox` is its input from peers, in order."""
@@ -63,7 +63,7 @@ class Observer:
         """
 
     def traced(self, name: str, record: TraceRecord, at_s: float) -> None:
-        """Handle a new trace record."""
+        """Handle a Raft event, such as a vote, that a node has just appended to its trace."""
 
     def leased(self, name: str, lease: Leased, at_s: float) -> None:
         """Handle a change of a leader's read lease, whose times are on the node's clock."""

@@ -35,7 +35,7 @@ MAX_SNAPSHOT_WRITE_S = 0.05
 
 
 class ProcessHost(Protocol):
-    """The callbacks through which a process acts on its node."""
+    """The callbacks through which a simulated process sends its output, and reports its fsyncs and its exit."""
 
     def fsync_started(self, took_s: float) -> None:
         """Report the start of an fsync that will take `took_s`."""
@@ -81,7 +81,7 @@ class SimulatedProcess:
 
     @property
     def status(self) -> Status:
-        """The last published status."""
+        """The role, term and other status that the server last made visible to its HTTP handlers."""
         return self.server.status
 
     @property
@@ -225,7 +225,7 @@ class SimulatedProcess:
             self.host.send(output.messages, self.server.peers.addresses)
 
     def report_restored(self) -> None:
-        """Pass the observer the state after a snapshot restore, including entries applied in the same step."""
+        """Pass the state machine's content to the invariant checks, at the end of a step that restored a snapshot."""
         self.simulator.observer.restored(
             self.name, self.raft.last_applied, self.server.machine.freeze(), self.simulator.engine.now
         )

@@ -82,7 +82,7 @@ class ClientCall:
 
     @property
     def server_request(self) -> ClientRequest:
-        """The request as the server receives it. It must be well-formed."""
+        """The request, parsed for the Raft server. Asserts that the HTTP layer does not reject it."""
         server_request = parse_request(self.request).server_request
         assert not isinstance(server_request, Reply)
         return server_request

@@ -45,7 +45,7 @@ class Simulator(Environment):
         return Configuration.first((name, initial_address(name)) for name in members)
 
     def drain_requests(self) -> None:
-        """Run until all client requests have a response. On timeout, call `observer.never_answered` for stuck nodes."""
+        """Run until all client requests have a response. On timeout, report stuck nodes to the invariant checks."""
         engine = self.engine
         deadline_s = engine.now + RESPONSE_TIMEOUT_S
         while engine.now < deadline_s and any(node.first_unanswered for node in self.nodes.values()):
