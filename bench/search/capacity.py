@@ -42,7 +42,7 @@ def busy_share(meter: host.CpuMeter) -> float:
 class ClusterCount:
     """A callable that returns how many clusters to run at once, adjusted to the CPU load every `WINDOW_S`.
 
-    It takes the number of running clusters, and returns at most `most`. A slot beyond one per core lasts for one case.
+    It takes the number running, and returns at most `most`. Above one per core, the count drops as each case ends.
     """
 
     def __init__(

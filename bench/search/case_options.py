@@ -24,7 +24,7 @@ class CaseOptions(NamedTuple):
 
 
 def find_case(source: str, options: CaseOptions, round_file: str | None) -> tuple[Case, str, CaseOptions]:
-    """Load the case of `source`, a file or a run, and apply `options` to it. Raises UserError if it has no valid one.
+    """Load the case from `source`, a file or a run, and apply `options`. Raises UserError if it is missing or invalid.
 
     Returns the case, its name, and `options` with the system and visibility filled in from the source.
     """

@@ -80,7 +80,7 @@ class CaseResult:
         return str(signature(self.result))
 
     def with_ignored(self, ignored: Collection[str]) -> CaseResult:
-        """Return a copy in which the failure signatures from --ignore hide no other violation of the run.
+        """Return a copy that also lists the violations which a failure excluded by --ignore would otherwise hide.
 
         Normally only the first INVALID result is listed. If it is ignored, it stays, and the next one is listed too.
         """

@@ -93,7 +93,7 @@ class CaseRunner:
     def run_all(
         self, cases: Iterable[Case], *, in_order: bool = False, is_time_up: Callable[[], bool] | None = None
     ) -> Generator[CaseResult, None, None]:
-        """Run the cases on new workers, as `WorkerPool.map` does. Closing the generator stops those that still run."""
+        """Run the cases in parallel on new workers, and yield their results. Closing the generator stops the cases."""
         with self.workers() as workers:
             yield from workers.map(self.run, cases, in_order=in_order, is_time_up=is_time_up)
 

@@ -57,7 +57,7 @@ class SearchSpace(NamedTuple):
     def with_selection(
         self, names: Sequence[str], known: Mapping[str, Round], faults: Sequence[str], nodes: int | None
     ) -> SearchSpace:
-        """Return a copy with the `known` rounds that --rounds (`names`) and --faults select, as `with_rounds` does."""
+        """Return a copy with the runnable rounds that --rounds (`names`) and --faults select. Raises UserError."""
         opted_in = [*faults, *CHECKSUM_ROUNDS] if self.system.definition.checksummed_files else faults
         round_names = [name for name in names if not (name.startswith("-") and name[1:] in MODIFIERS)]
         return self.with_rounds(select_rounds(round_names, known, opted_in), nodes, names)

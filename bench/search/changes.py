@@ -50,7 +50,7 @@ class Skipped(NamedTuple):
 
 
 class Change(NamedTuple):
-    """An instruction, such as "add term to [leader]", with the skipped items that it enables."""
+    """Advice that would let a search test more, such as "add term to [leader]", with the skipped items it enables."""
 
     advice: str
     skips: tuple[Skipped, ...]
@@ -79,7 +79,7 @@ class Change(NamedTuple):
 
 
 def rank(skips: Iterable[Skipped]) -> list[Change]:
-    """Return the changes that enable these skipped items, the most valuable first."""
+    """Group a search's skipped items by the advice that would enable them, the largest gain in coverage first."""
     by_change: dict[str, list[Skipped]] = {}
     for skip in skips:
         if skip.change:
@@ -143,7 +143,7 @@ def impossible_fault(system: SystemSpec, fault: str, left_out: Collection[str] =
 
 
 def impossible_features(system: SystemSpec) -> Iterator[Skipped]:
-    """Yield a `Skipped` for each of `FEATURES` that the system or this machine lacks. Key-value systems only."""
+    """Yield a `Skipped` for each feature of a key-value system, such as compare-and-set, that is untestable here."""
     if system.definition.why_unsupported("put"):
         return
     for need, feature in FEATURES.items():

@@ -67,7 +67,7 @@ Executions = Mapping[str, tuple[int, float]]
 
 
 def with_events(earlier: Executions, events: Iterable[CaseEvent]) -> Executions:
-    """Return the `earlier` run counts and durations plus `events`. A round counts as soon as it starts."""
+    """Return each round's run count and total seconds: `earlier`, updated by `events`. A run counts from its start."""
     executions = dict(earlier)
     for event in events:
         for name in filter(None, (event.activity, event.pair)):
@@ -115,7 +115,7 @@ class SearchContext:
         )
 
     def _report_if_new(self, seed: int, folder: Path, evidence: Evidence, found: CheckResult) -> None:
-        """Send a proven violation, and then its explanation, unless its signature is known or may be ignored."""
+        """Report a violation and its explanation to the search mid-run, unless it is known or --ignore may cover it."""
         name = str(found.signature)
         # The recovery phase may rename an anomaly.
         may_be_ignored = found.anomaly and any(other.startswith(tuple(Anomaly)) for other in self.ignored)
@@ -129,7 +129,7 @@ class SearchContext:
         return name in self.found or any(event.signature == name for event in self.events[self.position :])
 
     def has_other_case(self, seed: int) -> bool:
-        """Return whether another case on this machine has begun a round or phase since `seed`'s was submitted."""
+        """Return whether this seed's case shares the machine: another has begun a round or phase since its launch."""
         return any(event.seed != seed and event.seconds is None for event in self.events[self.position :])
 
     def executions(self) -> Executions:
@@ -137,7 +137,7 @@ class SearchContext:
 
 
 class SearchRoundRunner(RoundRunner):
-    """A runner that takes its rounds from a search, reports them, and spends no time on known violations."""
+    """A runner for the fault rounds that a search picks. It reports progress, and stops at an ignored failure."""
 
     def __init__(self, cluster: Cluster, workload: Workload, size: LoadSize, search: SearchContext) -> None:
         self._search = search
@@ -228,7 +228,7 @@ class SearchRoundRunner(RoundRunner):
             raise WaitTimeoutError(f"gave up a wait, because the run was already {self._verdict}")
 
     def _report(self, activity: str, seconds: float | None = None, pair: str = "") -> None:
-        """Report to the search that an activity begins, or has taken `seconds`."""
+        """Report to the search that `activity`, a round or phase, begins, or that it has ended after `seconds`."""
         search = self._search
         event = CaseEvent(self._backend.plan.seed, activity, seconds=seconds, pair=pair)
         counting = (found for found in self._fail_fast.violations if str(found.signature) not in search.ignored)

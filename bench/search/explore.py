@@ -90,12 +90,12 @@ class Search:
 
     @property
     def has_stopped(self) -> bool:
-        """Whether an INVALID has ended the search."""
+        """Whether the search has ended early at a safety violation (INVALID), as it does unless `keep_going`."""
         return self.result.verdict is Verdict.INVALID and not self.keep_going
 
     @property
     def found(self) -> set[str]:
-        """The failure signatures found so far. An INVALID reported mid-run counts once, under its first signature."""
+        """The signatures of the distinct failures so far. An INVALID that the final checks renamed counts only once."""
         announced = {event.seed for event in self.proven.values() if event.verdict == Verdict.INVALID}
         found = set(self.proven)
         for signature in self.result.signatures:
@@ -114,12 +114,12 @@ class Search:
 
     @property
     def lost_attempts(self) -> int:
-        """The number of attempts that reported a violation and never ended, although a retry of their seed did."""
+        """The number of runs that reported a violation, were lost with their worker, and whose seed was then rerun."""
         ended = {seed for (seed, _), attempt in self._attempts.items() if attempt.result}
         return sum(seed in ended and not attempt.result for (seed, _), attempt in self._attempts.items())
 
     def workers(self, dask: str | None, report: Callable[[str], None]) -> AbstractContextManager[WorkerPool]:
-        """Return a context manager for local workers or, if `dask` is an address, for those of `dask_workers`."""
+        """Return a context manager for the worker pool: local processes, or the Dask cluster at the address `dask`."""
         if dask is None or not self.to_run:
             return self.runner.workers()
         return dask_workers(dask, self.runner.jobs, report)
@@ -127,7 +127,7 @@ class Search:
     def run(self, workers: WorkerPool, limit_s: float = math.inf) -> Generator[list[CaseResult], None, None]:
         """Run the seeds. At least every `POLL_S`, yield the results of the cases that have just ended, if any.
 
-        After `limit_s` no case begins, and those in flight get one deadline to finish their round and their recovery
+        After `limit_s` no case begins, and running cases get a grace period to finish their round and their recovery
         phase. The result is saved every `SAVE_EVERY_S`, at each new failure signature, and when the generator ends.
         However it ends, `result` then includes the violations of the cases that did not finish.
         """
@@ -171,9 +171,9 @@ class Search:
                 self.totals.note_found(event.signature)
 
     def _penalties(self, result: CaseResult) -> list[CaseEvent]:
-        """Return events that add run time to the round families that found a bug, so that other rounds run first.
+        """Return events that charge extra time to the round families that found a bug, so that others run first.
 
-        The penalty is divided by the round's number of crash points, because the next run tries another point.
+        The charge is divided by the number of points at which the round can kill a node, as each run tries another.
         """
         likely = (likely_round(failure.result, result.coverage.rounds) for failure in result.by_signature())
         points = {ended.round.name: len(ended.points) or 1 for ended in likely if ended}
@@ -246,7 +246,7 @@ class Search:
         return min(matching, key=lambda failure: size(failure.case), default=None)
 
     def smallest_case(self, signature: str) -> Case:
-        """Load the saved smallest case for this failure signature. Raises as `case_file.load` does."""
+        """Load the saved smallest case for this failure signature. Raises OSError, or UserError if it is invalid."""
         # A stored result may come from anybody, so its case is loaded like any other file, for the user's system.
         return case_file.load(self.result.case_file(self.runner.runs, signature), self.space.system)
 
@@ -269,7 +269,7 @@ class Search:
 
 
 def run_seed(code: str, seed: int, space: SearchSpace, run_case: Callable[[Case], CaseResult]) -> CaseResult:
-    """Run the seed's case on a worker. Raises UserError unless the worker's sources have the digest `code`."""
+    """Generate and run the seed's case on a worker. Raises UserError unless its bench source code hashes to `code`."""
     if reason := why_incompatible(code):
         raise UserError(f"a worker refuses to run seeds: {reason}")
     try:

@@ -27,7 +27,7 @@ class RoundProgress:
         """The current activity of each running case by seed, with the monotonic time at which it was read."""
 
     def read(self, queue: list[CaseEvent], running: Collection[int]) -> list[CaseEvent]:
-        """Count and return the queue's events since the last call. `running` has the seeds of unfinished cases."""
+        """Update the progress from the queue's new events, and return them. `running` has the unfinished seeds."""
         events = queue[self.position :]
         self.position += len(events)
         self.executions = with_events(self.executions, events)
@@ -86,7 +86,7 @@ class CaseAttempt:
 
     @property
     def is_inconclusive(self) -> bool:
-        """Whether the final checks contradict a proven violation, or have not decided a suspected one."""
+        """Whether a violation reported mid-run is in doubt: proven in a run that passed, or suspected and undecided."""
         proven = {event.verdict for event in self.events if event.violation}
         if self.result and self.result.is_decided:
             return self._has_passed and bool(proven)

@@ -70,7 +70,7 @@ def systems_to_replay(source: str, chosen: SystemSpec | None, *, keep: bool) -> 
 
 
 class Replay:
-    """The replay on one system of `source`: a case file, a run or a known bug. Raises UserError for any other."""
+    """A rerun of a case file, a stored run or a known bug on one system. Any other `source` raises UserError."""
 
     def __init__(self, out: Console, source: str, case_options: CaseOptions, options: ReplayOptions) -> None:
         self._out = out
@@ -120,7 +120,7 @@ class Replay:
         return ReplayKind.VERIFY
 
     def run(self, prepare_runner: PrepareRunner, replay_until_kept: ReplayUntilKept) -> Iterator[Run]:
-        """Yield each attempt's run. `prepare_runner` builds a live runner, and `replay_until_kept` serves --keep."""
+        """Run the replay, and yield each attempt's run. With --keep, `replay_until_kept` runs the attempts."""
         if self.kind is ReplayKind.SCENARIO:
             yield from self._run_scenario()
             return
@@ -171,7 +171,7 @@ class Replay:
         return run
 
     def _verify(self, runner: CaseRunner, reproduction: Reproduction) -> Iterator[Run]:
-        """Replay the case --attempts times or, by default, until `reproduction` has a result. Add and yield each run.
+        """Test whether a known failure recurs: yield --attempts runs or, by default, as many as `reproduction` needs.
 
         Hooks for thread stack dumps change the timing, so a run with them cannot confirm a fix. Only an extra first
         attempt uses them.
@@ -205,9 +205,9 @@ class Replay:
 
     @contextmanager
     def _stack_hooks(self, *, may_enable: bool = True) -> Iterator[bool]:
-        """Enable stack dump hooks in third-party nodes if the case's earlier verdict was OUTAGE.
+        """During the block, prepare third-party nodes for thread stack dumps if the case once ended in an OUTAGE.
 
-        The user's environment variable takes precedence. Yields whether this method enabled the hooks.
+        $BENCH_STACK_HOOKS takes precedence if it is set. Yields whether this method enabled the dump hooks.
         """
         is_third_party = SystemSpec.parse(self._case.system).is_third_party
         is_useful = self._earlier is Verdict.OUTAGE and is_third_party

@@ -207,7 +207,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         return total
 
     def resumed_from(self, earlier: SearchResult) -> SearchResult:
-        """Return the `earlier` result of the same search, updated with the current system path and ignore list."""
+        """Return the `earlier` result for --resume to continue, with this command's system path and --ignore list."""
         system = str(self.space.system)  # The earlier command may have had the system config elsewhere.
         failures = {name: replace(failure, case=failure.case.on(system)) for name, failure in earlier.failures.items()}
         return msgspec.structs.replace(earlier, space=self.space, failures=failures, ignored=self.ignored)

@@ -54,7 +54,7 @@ def faults_left_out(names: Sequence[str]) -> frozenset[str]:
 
 
 def faults_of(rounds: Iterable[Round | RoundSpec]) -> list[str]:
-    """Return those of `FAULT_NAMES` that these rounds can inject on real processes."""
+    """Return the names, as in --faults, of the faults that these rounds can inject on real processes."""
     needs: set[str] = set()
     for round_ in rounds:
         needs.update(optional_needs() if round_.name == overlapping_faults.__name__ else round_.needs)
@@ -96,7 +96,7 @@ def find_rounds(pattern: str, known: Mapping[str, Round]) -> list[Round]:
 
 
 def modifiers_of(spec: RoundSpec, names: Iterable[str]) -> list[str]:
-    """Return the modifiers in `names` that are allowed at the round's position in a case (`spec.place`)."""
+    """Return the modifiers in `names` that suit this round, given where in a case it runs, such as first or last."""
     return [name for name in names if spec.place in MODIFIERS[name].places]
 
 

@@ -111,7 +111,7 @@ def fallbacks(progress: ShrinkProgress) -> list[CaseResult]:
 
 
 def _with_enough_rounds(failed: CaseResult) -> CaseResult:
-    """If the failed case has a single round, return a copy that repeats it at least `ROUNDS_PER_ATTEMPT` times."""
+    """If the case has a single round, return a copy that repeats it enough to catch an intermittent failure."""
     body = failed.case.body
     if not isinstance(body, Rounds) or len(body.rounds) > 1:
         return failed
@@ -176,7 +176,7 @@ def _candidates(failed: CaseResult) -> Iterator[Case]:
 
 
 def _default_settings(settings: Settings) -> Settings:
-    """Return default settings, keeping only the timeout scale and disk model, so that a generated test is short."""
+    """Reset all settings but the timeout scale and disk model, so that a test generated from the case lists few."""
     return Settings(timeout_scale=settings.timeout_scale, disk=settings.disk)
 
 
@@ -209,7 +209,7 @@ def _without_modifiers(case: Case, body: Rounds) -> Iterator[Case]:
 
 
 def _as_steps(failed: CaseResult, case: Case, body: Rounds) -> Iterator[Case]:
-    """Yield cases that replace the failed round with explicit steps. Each gets two seeds, as steps run only once."""
+    """Yield cases that spell out the failed round as faults, requests and waits, each with two seeds for two tries."""
     if failed.result.at_s is None:
         return
     derived = candidate_steps(failed.result, failed.finished_run.stored.evidence(), case)

@@ -196,7 +196,7 @@ class Shrinker:
 
 
 def as_test_hint(failed: CaseResult) -> str:
-    """Return the `show --as-test` hint for a failure. Save its case first, unless it is the run's main failure."""
+    """Return a hint on turning this failure into a pytest test. For a run's secondary failure, save its case first."""
     stored = failed.finished_run.stored
     if failed.result == failed.finished_run.decisive:
         return terminal.as_test_line(stored.id)

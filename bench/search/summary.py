@@ -59,7 +59,7 @@ class RoundRow(NamedTuple):
 
     @property
     def remark(self) -> str:
-        """The row's note: the known third-party bugs that the round covers, and whether the leader was unknown."""
+        """The row's note: which known bugs the round targets, and whether a random node stood in for the leader."""
         parts = [STAND_IN] if self.has_stand_in else []
         if self.shows:
             is_tested = self.preconditions_met and not self.has_stand_in
@@ -91,7 +91,7 @@ class SearchSummary:
         ]
 
     def crash_points(self) -> tuple[int, int]:
-        """Return how many distinct (round, crash point) pairs the search has tried, and how many it has discovered."""
+        """Return how many points for killing a node the search has tried, and how many its rounds have found."""
         met = self._decided.preconditions_met
         tried = {(planned.name, planned.point) for planned in met if planned.point}
         seen = {(ended.round.name, point) for ended in self.coverage.rounds for point in ended.points}
