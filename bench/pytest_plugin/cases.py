@@ -79,11 +79,11 @@ def run_rounds(
     file: str | None = None,
     **options: Any,
 ) -> None:
-    """Run the rounds on new clusters until the decisive round has met its precondition `attempts` times, or one fails.
+    """Run the fault rounds on new clusters until a run fails the test, or `attempts` runs have counted.
 
-    The decisive round is `decisive`, or else the last. With `needs_precondition=False`, it only has to complete.
-    If too few attempts qualify, the test is skipped as inconclusive. `file` defines your own rounds. `options` are
-    `repeat`, `writers`, `value_bytes` and `left_out`.
+    A run counts if the round `decisive` (default: the last) met its precondition, the situation that it aims to test,
+    or with `needs_precondition=False` just completed. If too few count, the test is skipped as inconclusive. `file`
+    defines your own rounds. `options` are `repeat`, `writers`, `value_bytes` and `left_out`.
     """
     with runs.as_test_outcome():
         case, precondition = _case_of_marker(item, marker, _body(rounds, **options))
@@ -107,7 +107,7 @@ def run_rounds(
 
 
 def _case_of_marker(item: pytest.Item, arguments: Mapping[str, Any], body: Rounds) -> tuple[Case, Precondition | None]:
-    """Return a case that runs `body` on the cluster that the `cluster` marker describes, and its `precondition`."""
+    """Return a case that runs `body` on the marker's cluster, and any events that the marker requires of its run."""
     marker = dict(arguments)
     if unusable := marker.keys() & {"spare", "start", "checks", "needs", "skip_inconclusive"}:
         raise UserError(f"run_rounds does not support the marker's {', '.join(sorted(unusable))}; remove that")

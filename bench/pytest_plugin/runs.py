@@ -368,7 +368,7 @@ def _print_step(step: InstallStep) -> None:
 
 
 def report(item: pytest.Item, folder: Path, results: Sequence[CheckResult], *, may_fail: bool) -> None:
-    """Attach the worst result to the test's report. With `may_fail`, a failure fails the test, and UNKNOWN warns."""
+    """Attach the worst check result to the test's report. With `may_fail`, also fail the test or warn as it implies."""
     decisive = by_precedence(results)[0]
     fails = may_fail and decisive.verdict.is_failure
     if not may_fail and (decisive.check, decisive.rule) == (OUTCOME, CRASHED):
