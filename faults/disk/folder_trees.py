@@ -1,4 +1,4 @@
-"""Directory trees: reads the current tree, computes the synced one, and restores it."""
+"""Reading and rebuilding of directory trees, so that a power loss can undo unsynced changes to folders."""
 
 import contextlib
 import os

@@ -89,7 +89,7 @@ class Journal:
         self._add(self._removal_change(path))
 
     def record_rename(self, source: Path, target: Path, max_bytes: int) -> None:
-        """Record a rename as uncommitted. `max_bytes` limits the copy of the data that ext4 flushes along with it."""
+        """Record a rename that a power loss can undo. Save the data that ext4 flushes with it, up to `max_bytes`."""
         removal = self._removal_change(target)
         mode = source.lstat().st_mode
 
@@ -184,7 +184,7 @@ class Journal:
         return self.changes[::-1]
 
     def _queue_closed_files(self) -> None:
-        """Queue a write-back for each file that was truncated to zero and has since been closed (auto_da_alloc)."""
+        """Flush at the next commit each file that was truncated to zero and then closed, as auto_da_alloc does."""
         for file, descriptors in list(self._rewritten.items()):
             if descriptors and not any(map(file.is_opened_by, descriptors)):
                 del self._rewritten[file]

@@ -122,7 +122,7 @@ class SyncTracker:
             self._sync_each(self._stamps)
 
     def was_written(self) -> bool:
-        """Return whether the node has changed anything in the folder since `assume_synced`."""
+        """Return whether the node has changed its data folder since `assume_synced` declared all of it durable."""
         with self._lock:
             return self._was_written or (bool(self._stamps) and self._stamps != self._read_stamps())
 
@@ -235,7 +235,7 @@ class SyncTracker:
             self._chunk_file = ChunkFile(folder)
 
     def catch_up(self) -> bool:
-        """Make the copies of synced files that were postponed to save CPU time. Return whether all are up to date."""
+        """Copy the synced files whose copy was postponed, if CPU time allows. Return whether none is left to copy."""
         with self._lock:
             self._journal.run_timer()
             for file in list(self._stale_files):
@@ -250,7 +250,7 @@ class SyncTracker:
         stalls.poll(self.catch_up, CATCH_UP_S, CATCH_UP_POLL_S)
 
     def _write_back(self, file: TrackedFile, span: range = WHOLE_FILE, *, is_budgeted: bool = False) -> None:
-        """Copy the file's bytes `span` as synced. With `is_budgeted`, postpone a large copy if CPU time is short."""
+        """Save the bytes `span` as durable. With `is_budgeted`, postpone a large copy if CPU time is short."""
         if file.copy_is_stale and span is not WHOLE_FILE:
             self.untracked["msync at a high rate"] = "some calls count as a sync of the whole file"
         if file.copy_is_stale or file.is_too_large:
@@ -372,7 +372,7 @@ class SyncTracker:
             return loss
 
     def _lose_on_posix(self, current: Tree, rng: random.Random | None, loss: DataLoss) -> Tree:
-        """Discard unsynced data and names, add them to `loss`, and return the tree that is left."""
+        """Discard unsynced data and directory entries, add them to `loss`, and return the tree that is left."""
         wanted = current if self._tracking_error else synced_tree(current, self._listings)
         tear = partial(surviving_blocks, rng) if rng else None
         for path, inode in wanted.items():
@@ -413,7 +413,7 @@ class SyncTracker:
         return file_clock_ns() if self._tracking_error else max(times_ns, default=0)
 
     def _links_to_new_data(self) -> Iterator[Path]:
-        """Yield the symbolic links that lead out of the folder, to a regular file that has changed during the run."""
+        """Yield the symbolic links to data that has changed outside the folder, where no power loss reaches it."""
         root = self.folder.resolve()
         links = (path for path in self.folder.rglob("*") if path.is_symlink() and path.exists())
         for link in links:

@@ -83,7 +83,7 @@ class TrackedFile:
             self.allocated_bytes = STAT_BLOCK_BYTES * info.st_blocks
 
     def copy(self, max_bytes: int, span: range = WHOLE_FILE, into: ChunkFile | None = None) -> None:
-        """Save the bytes `span` as synced content, in `into` or else in memory.
+        """Save the file's bytes `span` for a power loss to restore. The copy goes to `into`, or else stays in memory.
 
         If the file has more than `max_bytes` of data, set `is_too_large` instead.
         """
@@ -120,7 +120,7 @@ class TrackedFile:
         self.is_too_large = other.is_too_large
 
     def resize_copy(self, size: int) -> None:
-        """Truncate the synced content, or extend it with zeros."""
+        """Truncate or zero-pad the saved copy that a power loss restores. The real file does not change."""
         self.size = size
         self._chunks = {base: chunk for base, chunk in self._chunks.items() if base < size}
         last = size - size % CHUNK_BYTES
@@ -133,7 +133,7 @@ class TrackedFile:
         self.resize_copy(size)
 
     def has_delayed_allocation(self) -> bool:
-        """Return whether the file has data for which ext4 has delayed the allocation."""
+        """Return whether the file has new data that ext4 has not yet given disk blocks (delayed allocation)."""
         needed_bytes = STAT_BLOCK_BYTES * os.fstat(self.descriptor).st_blocks
         return needed_bytes > self.allocated_bytes or (not self.size and self.has_grown())
 
@@ -226,7 +226,6 @@ class TrackedFile:
         return self._chunks.get(offset - start, b"")[start : start + length].ljust(length, b"\0")
 
     def _changed_sectors(self) -> list[int]:
-        """Return the offset of each sector that differs from the saved synced content."""
         size = os.fstat(self.descriptor).st_size
         changed = []
         for base in sorted(self._chunks.keys() | data_spans(self.descriptor, size).keys()):
