@@ -97,7 +97,7 @@ def die_with_parent() -> None:
 
 
 def allow_tracing() -> None:
-    """Let any process of the same user trace this one, as on a kernel without Yama."""
+    """Let the user's debugger attach to this process, even if the kernel's Yama module restricts ptrace."""
     with contextlib.suppress(OSError):  # The kernel has no Yama.
         _prctl(tracing.PR_SET_PTRACER, tracing.PR_SET_PTRACER_ANY)
 

@@ -78,7 +78,7 @@ def children(pid: int) -> list[int]:
 
 
 def adopt_orphans() -> None:
-    """Do nothing. Neither the bundled node nor Toxiproxy starts other processes."""
+    """Do nothing. Only Linux can adopt orphaned processes, and the bundled node and Toxiproxy leave none."""
 
 
 def die_with_parent() -> None:
@@ -94,7 +94,7 @@ def die_with_parent() -> None:
 
 
 def allow_tracing() -> None:
-    """Do nothing, because only Linux has Yama."""
+    """Do nothing. On Linux, this lifts the ptrace restriction that keeps debuggers from attaching."""
 
 
 def open_sockets(pids: Iterable[int], protocols: Collection[str]) -> Iterator[OpenSocket]:
