@@ -53,7 +53,7 @@ def default_cache() -> Path:
 
 
 def user_folder(find: Callable[[str], Path]) -> Path:
-    """Return the bench's folder according to the platformdirs function `find`. Raises UserError without a home."""
+    """Return the bench's cache or state folder, given its platformdirs function. Raises UserError without a home."""
     try:
         return find("raft-bench")
     except RuntimeError as error:
