@@ -83,7 +83,7 @@ FAULT_CLASSES: dict[str, type[Fault]] = {kind.__name__: kind for kind in get_arg
 
 
 class Kind(NamedTuple):
-    """The properties of a fault kind. One class can have several kinds, as `DiskLoss` does."""
+    """The backends that support a kind of fault, and how the bench treats it. A fault class can have several kinds."""
 
     meaning: str
     why_not_live: str = ""

@@ -37,9 +37,9 @@ NODE = "node"
 
 
 def combined_hits(each: Iterable[Hits | None]) -> Hits | None:
-    """Sum what a fault has affected on its targets. Return None if none of them has a count.
+    """Sum what a fault has affected on each of its nodes or links. Return None if none of them has a count.
 
-    If the fault had no effect on some target, the sum keeps the reason, preferably one that is not `by_chance`.
+    If the fault had no effect on one of them, the sum keeps the reason, preferably one other than unlucky timing.
     """
     counted = [hits for hits in each if hits is not None]
     if not counted:
@@ -146,7 +146,7 @@ class Action(
 
     @property
     def needs(self) -> tuple[str, ...]:
-        """The required capabilities (`bench.core.capabilities`), apart from a fault's `kind`."""
+        """The capabilities that the cluster must have for this action, besides the one that a fault's `kind` names."""
         return ()
 
     @property
@@ -160,7 +160,7 @@ class Action(
 
     @property
     def all_needs(self) -> tuple[str, ...]:
-        """All capabilities that the action requires: `needs`, plus a fault's `kind` and its trigger's `needs`."""
+        """All capabilities that the cluster must have for this action, including those for a fault's trigger."""
         return self.needs
 
     def named(self) -> Iterator[str]:

@@ -309,7 +309,7 @@ class Toxic(OnLinks, frozen=True, kw_only=True):
 
     @property
     def only_delays(self) -> bool:
-        """Whether all bytes still arrive, at an unlimited rate."""
+        """Whether the toxic at most delays traffic: it neither loses bytes nor limits their rate."""
         if self.type == "slicer":
             return not self.attributes.get("delay")
         return self.type in ("latency", "slow_close", "noop")

@@ -55,7 +55,7 @@ class RunningProgram(Protocol):
         """Return why the jump of the program's wall clock does not reach its processes, or "" if it does."""
 
     def accept_exit(self) -> None:
-        """Keep `check` from raising for an application that has already exited on its own. No effect on a node."""
+        """Mark an application's past exit as expected, so that it does not fail the run. No effect on a node."""
 
     def check(self) -> None:
         """Raise an error, once, if the program has exited on its own with a non-zero status."""
@@ -126,7 +126,7 @@ class Processes(abc.ABC):
 
     @abc.abstractmethod
     def reap(self) -> list[str]:
-        """Record the exits so far, and return the nodes that are down and will not be restarted automatically."""
+        """Record which nodes have exited, and return those that are down and will not restart automatically."""
 
     def settle(self, nodes: Iterable[str]) -> None:  # noqa: B027
         """Wait until nodes that are exiting are gone. Record signals from the user, such as a kill -9, as faults."""
@@ -160,9 +160,9 @@ class Processes(abc.ABC):
         raise NotImplementedError
 
     def joined_at_wrong_address(self, node: str, for_s: float) -> AbstractContextManager[Callable[[], bool]]:
-        """For `for_s` seconds, send join requests for the node at an address that is unreachable during the block.
+        """For `for_s` seconds, request that the cluster add the node at an address that nobody can reach yet.
 
-        The block's value is a function that returns whether a leader may have accepted one.
+        The address works once the block ends. Yields a function that returns whether a leader may have accepted it.
         """
         raise NotImplementedError
 
@@ -178,11 +178,11 @@ class Disks(abc.ABC):
 
     @abc.abstractmethod
     def copy(self, node: str) -> None:
-        """Keep a copy of the node's data, replacing any earlier one, and add the node to `copied`."""
+        """Back up the node's data for a later `restore`, replacing any earlier copy, and add the node to `copied`."""
 
     @abc.abstractmethod
     def restore(self, node: str) -> None:
-        """Replace the node's data with its copy."""
+        """Roll the node's data back to the backup that `copy` has made."""
 
     @abc.abstractmethod
     def wipe(self, node: str) -> None:
@@ -192,14 +192,14 @@ class Disks(abc.ABC):
         """Prepare the node for a `FullDisk`. A real node restarts if its writes are not intercepted yet."""
 
     def expect_power_loss(self, node: str) -> None:  # noqa: B027
-        """Note the synced state of a running node's files, which `discard_unsynced` will need."""
+        """Prepare for a power loss: finish saving the synced content to which the node's files will revert."""
 
     def discard_unsynced(self, node: str) -> Hits:
         """Discard the node's unsynced writes, and count their bytes. In the simulator, the kill discards them."""
         return Hits(0, "unsynced byte")
 
     def hits(self, node: str) -> Mapping[str, int] | None:
-        """Return the node's counts of affected disk calls, keyed "slow", "failed" and "full", or None if unknown."""
+        """Count the disk calls that faults have affected, keyed "slow", "failed" and "full". Return None if unknown."""
         return None
 
     def state(self, node: str) -> object:
@@ -221,18 +221,18 @@ class Links(abc.ABC):
     @property
     @abc.abstractmethod
     def faults(self) -> ActiveFaults[Link, LinkState]:
-        """The active faults of all links. Live links have them only once their cluster has been opened."""
+        """The active faults of all links. With real processes, this is available only once the cluster is open."""
 
     @abc.abstractmethod
     def count_hits(self, links: Sequence[Link], effect: LinkState) -> Callable[[Sequence[Link]], Hits]:
-        """Start counting the traffic that `effect` affects. Return a function that reads the count for given links."""
+        """Start counting the traffic that a fault affects. Return a function that reads the count for given links."""
 
     @abc.abstractmethod
     def reset(self, links: Collection[Link]) -> int:
         """Reset the links' open connections, discard the bytes in flight, and return the number of connections."""
 
     def strand(self, links: Collection[Link]) -> Callable[[Collection[Link]], None]:
-        """Drop all packets of the links' open connections. Return a function that ends the drops on given links."""
+        """Blackhole the links' open connections, but not new ones. Return a function that heals given links."""
         raise NotImplementedError
 
     def powered_off(self, node: str) -> AbstractContextManager[None]:
@@ -252,14 +252,15 @@ class Links(abc.ABC):
 
     @abc.abstractmethod
     def client_routes(self, node: str, *, recorded: bool = False) -> dict[str, tuple[Address, Address]]:
-        """Map each port name to the node's own address and the address for clients, with the main client port first.
+        """Map each port's name to the address at which the node listens, and the one that clients should dial.
 
-        With `recorded`, the bench does not inspect the clients' traffic. Raises UnsupportedError in the simulator.
+        The main client port is first. `recorded` means that the clients add their writes to the history themselves, so
+        the bench does not inspect their traffic. Raises UnsupportedError in the simulator.
         """
 
 
 class Mechanisms:
-    """The parts of a backend that a fault can act on."""
+    """The processes, disks and links of a real or simulated cluster, on which faults act."""
 
     processes: Processes
     disks: Disks

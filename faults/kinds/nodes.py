@@ -16,12 +16,12 @@ CountHits = Callable[[], Hits | None]
 
 
 def _node_hits(missed: str = "") -> Hits:
-    """Return the `Hits` for a fault on one node. `missed` says why the fault had no effect, or is empty."""
+    """Return the record of whether a fault has affected its node. `missed` says why it has not, or is empty."""
     return Hits(1, NODE, missed, by_chance=True)
 
 
 class NodeFault(Fault, frozen=True):
-    """A fault on nodes. Most subclasses need only `state` and `effect`; the others override `inject`."""
+    """The base class of faults on nodes. A subclass sets `state`, and either sets `effect` or overrides `inject`."""
 
     NAMES: ClassVar[tuple[str, ...]] = ("node",)
     OUTLASTS_RESTART: ClassVar[bool] = False
@@ -34,7 +34,7 @@ class NodeFault(Fault, frozen=True):
 
     @contextmanager
     def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits]:
-        """Apply the fault to one node during the block. Yield a function that returns its hits, or None if unknown."""
+        """Apply the fault to one node during the block. Yield a function that counts what it affects, if known."""
         starts = cluster.processes.starts
         starts_before = starts[node]
         # A fault that precedes all starts delays or accompanies the node's first one.
@@ -236,9 +236,10 @@ class DiskLoss(Stop, frozen=True):
             yield lambda: hits
 
     def _prepare(self, cluster: Mechanisms, node: str) -> Callable[[], None]:
-        """Return the function that loses the data. Raises ValueError for a missing copy or an unknown kind of files.
+        """Return a function that deletes the node's data, or rolls it back to an older copy.
 
-        A node that is to lose all its data is removed from `Processes.founders` at once.
+        Raises ValueError for a missing copy or an unknown kind of files. A node that is to lose all its data may no
+        longer bootstrap the cluster, with immediate effect.
         """
         if self.without:
             return cluster.disks.prepare_deletion(node, self.without)
@@ -471,7 +472,7 @@ class Move(NodeFault, frozen=True):
 
 
 class JoinAtWrongAddress(NodeFault, frozen=True):
-    """Join requests for the node with an unreachable address, which are retried for `for_s` seconds.
+    """Requests to add the node to the cluster at an unreachable address. They are retried for `for_s` seconds.
 
     When the fault ends, that address leads to the node. Needs ``move``, which only the simulator has.
     """
