@@ -52,9 +52,9 @@ class Backlogs:
         """For each stream with a postponed change, the second in which its read counter first had each value."""
 
     def next_steps(self, applied: Mapping[Route, Streams], wanted: Mapping[Route, Streams]) -> dict[Route, Streams]:
-        """Return an interim state for each route with too many undelivered bytes to go from `applied` to `wanted`.
+        """Return a safe intermediate state for each proxy that cannot go from the faults `applied` to `wanted` at once.
 
-        Call this every 50 ms.
+        Toxiproxy can block or lose data if toxics change while many bytes are undelivered. Call this every 50 ms.
         """
         targets = {route: defer_while_cut(applied[route], streams) for route, streams in wanted.items()}
         changing = [

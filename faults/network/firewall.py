@@ -138,9 +138,10 @@ class Firewall:
             self._release()
 
     def stand_in_for(self, routes: Collection[Route]) -> None:
-        """Listen on the ports of these disabled proxies and drop connection attempts. Stop doing so for other routes.
+        """Blackhole the ports of exactly these disabled proxies, which would otherwise refuse connections.
 
-        An enabled proxy would pass connections until its listener drops them. Raises ToxiproxyError for a taken port.
+        The firewall listens there itself, because enabling a proxy would let connections through for a moment.
+        Raises ToxiproxyError if a port is taken.
         """
         for route in self._stand_ins.keys() - routes:
             with self._stand_ins.pop(route) as listener:
@@ -155,7 +156,7 @@ class Firewall:
     # Faults of open connections
 
     def strand(self, routes: Collection[Route]) -> Callable[[Collection[Route]], None]:
-        """Drop all packets of the routes' open connections. Return a function that ends the drops on given routes."""
+        """Blackhole the routes' open connections, but not new ones. Return a function that heals given routes."""
         stranded = self._hold_connections(routes)
         for end in stranded:
             end.strands += 1
@@ -201,7 +202,7 @@ class Firewall:
         return found.intersection(routes)
 
     def maintain(self) -> None:
-        """Apply the rules to new connections, and stall the reverse direction of one-way cuts. Call every 50 ms."""
+        """Extend packet drops to new connections, and to the reverse direction of one-way cuts. Call every 50 ms."""
         self._release()  # A fault that failed to begin may have left sockets behind.
         now_s = time.monotonic()
         for source, due_s in list(self._next_scan_s.items()):
@@ -216,7 +217,7 @@ class Firewall:
         self._stall_other_directions()
 
     def clear(self) -> None:
-        """Remove all rules and close duplicated sockets. The originals still drop packets, so stop Toxiproxy too."""
+        """Discard the firewall's rules and sockets. Toxiproxy's sockets keep dropping packets, so stop it too."""
         self.rules = {}
         self._cut_since_s.clear()
         self._next_scan_s.clear()
@@ -251,7 +252,7 @@ class Firewall:
         return [end for end in self._held.values() if end.route in routes and not end.is_dialling]
 
     def _scan(self, source: str, holding: Collection[Route] = ()) -> bool:
-        """Apply the rules to the sockets of `source`'s Toxiproxy, and keep duplicates for the routes in `holding`.
+        """Apply the drop rules to the sockets of `source`'s Toxiproxy. Keep those of the routes in `holding` open.
 
         Returns False if the server may be in the middle of opening a connection on such a route. Without `holding`,
         returns False if any connection waits to be accepted, since it may have inherited its listener's drops.
@@ -288,7 +289,7 @@ class Firewall:
         return route
 
     def _block_dial(self, server: ToxiproxyServer, dialling: TcpSocket) -> Route | None:
-        """If this connecting Toxiproxy socket's route is cut, hold the socket and make it drop all incoming packets.
+        """Keep Toxiproxy's connection attempt `dialling` from completing if its route is cut, by dropping responses.
 
         Returns the route, or None if it is not cut or the attempt to connect has already ended.
         """
@@ -366,7 +367,7 @@ class Firewall:
                 end.start_dropping()
 
     def _release(self) -> None:
-        """Stop dropping packets on sockets that no fault affects any more, send due resets, and close duplicates."""
+        """Let packets pass and close the firewall's duplicate on each healed socket, after any postponed reset."""
         uncut = [end for end in self._held.values() if not self.rules.get(end.route)]
         released = [end for end in uncut if end.is_reset or not end.strands]
         _relay_half_open([end for end in released if not (end.is_reset or end.is_dialling)])
@@ -401,8 +402,8 @@ def _dropping_listener(route: Route) -> TcpSocket:
 def _old_acknowledgements(then: TcpInfo, now: TcpInfo) -> int:
     """Return how many packets dropped between `then` and `now` may be mere ACKs of data from before the fault.
 
-    A node delays its acknowledgement by 40 ms, and repeats it for each retransmission. If these packets counted as
-    hits, every cut that follows a request would hit, even on a link that is idle from then on.
+    A node delays its acknowledgement by 40 ms, and repeats it for each retransmission. If these packets counted, every
+    cut that follows a request would seem to have had an effect, even on a link that is idle from then on.
     """
     repeated = now.retransmissions - then.retransmissions
     has_sent_more = now.segments_sent - then.segments_sent > repeated

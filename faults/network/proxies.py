@@ -136,7 +136,7 @@ class ToxiproxyNetwork:
 
     @contextlib.contextmanager
     def user_request(self, source: str, request: bytes) -> Iterator[tuple[bytes, list[UserChange]]]:
-        """Send an HTTP request to the server of `source`, and yield the response and the changes to its proxies.
+        """Forward a user's API request to the Toxiproxy of `source`. Yield the response and the changes it has made.
 
         Changes that the block does not record as faults are undone. The block runs without the lock of `faults`. Only
         one request may be open at a time.
@@ -179,7 +179,7 @@ class ToxiproxyNetwork:
                     self._update()
 
     def strand(self, links: Collection[Link]) -> Callable[[Collection[Link]], None]:
-        """Drop all packets of the links' open connections. Return a function that ends the drops on given links."""
+        """Blackhole the links' open connections, but not new ones. Return a function that heals given links."""
 
         def release(some: Collection[Link]) -> None:
             with self.faults.lock:
@@ -206,7 +206,7 @@ class ToxiproxyNetwork:
     # Measurements
 
     def traffic(self, links: Collection[Link], unit: str, port: str = "") -> Counter[Link]:
-        """Return each link's traffic so far, only on the named `port` if given. Two readings measure a fault.
+        """Return a running total of each link's traffic, or of its named `port`, to measure what a fault affects.
 
         The `unit` is ``packet`` for dropped packets, ``byte`` for bytes that entered a proxy, or ``connection``.
         """
@@ -254,7 +254,7 @@ class ToxiproxyNetwork:
         return {route.link for route in self._backlogs.overdue.copy()}
 
     def has_borrowed(self, inode: int) -> bool:
-        """Return whether the firewall has ever duplicated the socket with this inode from Toxiproxy."""
+        """Return whether this socket is really Toxiproxy's, and the bench has only duplicated it to inject a fault."""
         with self.faults.lock:
             return inode in self._firewall.held_inodes
 
@@ -279,7 +279,7 @@ class ToxiproxyNetwork:
     # Node tracking
 
     def maintain(self) -> None:
-        """Follow node exits and starts, apply cuts to new sockets, and count bytes. Call this every 50 ms."""
+        """Close or reopen links as nodes exit or start, cut new connections, and count bytes. Call this every 50 ms."""
         with self.faults.lock:
             self.sync_with_nodes()
             self._firewall.maintain()
@@ -344,7 +344,7 @@ class ToxiproxyNetwork:
             was_idle = not self._servers[route.link.source].is_busy()
 
     def open_links_to(self, node: str) -> None:
-        """Open the links to a node that has just responded, without waiting for the next poll."""
+        """Stop refusing connections to a node that is up again, without waiting for the periodic check to notice."""
         with self.faults.lock:  # A poll in another thread may have seen the node, and not have opened them yet.
             if any(route.link.target == node for route in self._closed):
                 self.sync_with_nodes()
@@ -431,7 +431,7 @@ class ToxiproxyNetwork:
         self._call_with_restart(self._apply)
 
     def _apply(self) -> None:
-        """Apply the active faults, or as much of them as Toxiproxy can take now."""
+        """Apply the active faults to the firewall and Toxiproxy, except for changes that are not safe yet."""
         self._is_applied = False
         is_complete = self._apply_once()
         if self._retransmitting:  # Their sockets pass packets again, and most have nothing to retransmit.

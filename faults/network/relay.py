@@ -21,7 +21,7 @@ MAX_CLOSED = 1024
 
 
 class ConnectionObserver(Protocol):
-    """The observer of one connection. It gets each chunk before the other end does."""
+    """The callbacks that get the bytes of one relayed connection, before the relay forwards them."""
 
     def on_request(self, chunk: bytes) -> None: ...
 
@@ -71,7 +71,7 @@ class Relay(TcpServer):
 
     @property
     def inodes(self) -> set[int]:
-        """The inodes of the relay's sockets to `upstream` that are open or recently closed."""
+        """The inodes of the relay's open and recent sockets to `upstream`, to tell them from direct clients."""
         return self._open.copy().union(self._closed.copy())
 
     @contextlib.contextmanager

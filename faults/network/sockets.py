@@ -217,7 +217,6 @@ def _ip_endpoint(protocol: str, packed: bytes, port: int) -> SocketAddress:
 
 
 def _table_endpoint(protocol: str, field: str) -> SocketAddress:
-    """Parse a hexadecimal ``HOST:PORT`` field of a table in /proc/net."""
     host, port = field.split(":")
     words = struct.unpack(f"!{len(host) // 8}I", bytes.fromhex(host))
     return _ip_endpoint(protocol, struct.pack(f"={len(words)}I", *words), int(port, 16))

@@ -56,7 +56,7 @@ class Streams(NamedTuple):
         return names | {DISABLED} if self.is_refused else names
 
     def refusing(self) -> "Streams":
-        """Return the state with the proxy disabled. Only custom toxics remain, so that the user can remove them."""
+        """Return this state with connections refused. Only custom toxics remain, so that the user can remove them."""
         if not (self.up.toxics or self.down.toxics):
             return REFUSING_STREAMS
         return Streams(LinkState(cut=Mode.REFUSE, toxics=self.up.toxics), LinkState(toxics=self.down.toxics))
@@ -80,7 +80,7 @@ class ProxyChange(NamedTuple):
     wanted: Streams
 
     def released_holds(self) -> list[str]:
-        """Return the toxic names of the HOLD cuts that end. Let their bytes drain before the `remaining_calls`.
+        """Return the names of the toxics that hold traffic back and must go. Let their bytes drain before other calls.
 
         A program may have closed the held connection. Toxiproxy can clean it up only between two calls, and
         deadlocks if it removes the next toxic in the chain before that.
@@ -98,7 +98,7 @@ class ProxyChange(NamedTuple):
                 yield partial(self.proxy.add_toxic, name=name, **toxic)
 
     def remaining_calls(self) -> Iterator[ProxyCall]:
-        """Yield the Toxiproxy API calls that complete the change, once holds are released and new cuts are added.
+        """Yield the API calls for the last phase of the change: remove, add and update toxics, and enable the proxy.
 
         Do not pipeline these calls: Toxiproxy hangs if a toxic is removed microseconds after the one in front of it.
         """
@@ -122,7 +122,7 @@ class ProxyChange(NamedTuple):
             yield self.proxy.enable
 
     def obstructing_limits(self) -> list[str]:
-        """Return the bandwidth toxics to relax while a delay changes. A flush through them could take minutes."""
+        """Return the bandwidth toxics to relax first, so that a changing delay does not take minutes to flush."""
         names = []
         for stream, old, new in zip(STREAMS, self.previous, self.wanted, strict=True):
             changes_delay = has_delay(old) and (old.latency_ms, old.jitter_ms) != (new.latency_ms, new.jitter_ms)
@@ -135,7 +135,7 @@ class ProxyChange(NamedTuple):
 
 
 class UserChange(NamedTuple):
-    """A change that the user has made to one proxy. An update of a toxic removes it and adds another."""
+    """A user's change to one proxy through Toxiproxy's API. An updated toxic counts as both removed and added."""
 
     route: Route
     removed: AbstractSet[str]
@@ -144,9 +144,9 @@ class UserChange(NamedTuple):
 
 
 def place_toxics(streams: Streams, route: Route, own: LinkState) -> Streams:
-    """Return `streams` with each toxic that specifies "upstream" or "downstream" on that stream only.
+    """Return a proxy's fault state with each custom toxic that names a stream, such as "upstream", moved there.
 
-    Those toxics come from `own`, the state of the route's link.
+    Those toxics come from `own`, the state of the route's link. Toxics that name no stream stay where they are.
     """
     states = []
     for stream, state in streams.named():
@@ -186,11 +186,11 @@ class Toxics:
         """Routes that hold traffic while their target does not listen, and therefore point to the discard server."""
 
     def add_server(self, server: ToxiproxyServer) -> None:
-        """Start tracking a newly started server, which must already be in `servers`."""
+        """Record that the proxies of a newly started Toxiproxy have no toxics. It must already be in `servers`."""
         self.applied = {**self.applied, **dict.fromkeys(server.routes, CLEAR)}
 
     def buffering(self, routes: Iterable[Route]) -> list[Route]:
-        """Return the `routes` with a toxic that may have undelivered bytes."""
+        """Return the `routes` whose proxy is enabled and under a fault, so that its toxics may hold bytes back."""
         return [route for route in routes if self.applied[route] != CLEAR and not self.applied[route].is_refused]
 
     def deviations(self) -> dict[Link, LinkState]:

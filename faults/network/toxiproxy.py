@@ -123,7 +123,7 @@ class ToxiproxyServer:
 
     @property
     def discard_address(self) -> Address:
-        """The address of a server that discards its input. Under a HOLD cut, proxies dial it for a dead node."""
+        """The address of a sink that stands in for a dead node, so that a HOLD cut can keep connections to it open."""
         if self._discard is None:
             self._discard = TcpServer(discard_input)
         return self._discard.address
@@ -204,7 +204,7 @@ class ToxiproxyServer:
         self.call(send_all)
 
     def forward(self, request: bytes) -> bytes:
-        """Send a whole HTTP request on a new connection. Return the response, which is empty if the server fails."""
+        """Send a raw HTTP request to Toxiproxy's API. Return the raw response, which is empty if the server fails."""
         with contextlib.suppress(OSError), TcpSocket() as connection, connection.makefile("rb") as response:
             connection.settimeout(RESPONSE_TIMEOUT_S)
             connection.connect(self.api)
@@ -221,7 +221,7 @@ class ToxiproxyServer:
         self.call(Toxiproxy().reset)
 
     def renew(self, routes: Collection[Route], discarded: Collection[Route]) -> None:
-        """Recreate these proxies, disabled and without toxics. The `discarded` ones forward to `discard_address`."""
+        """Recreate these proxies, disabled and without toxics. The `discarded` ones lead to a sink, not to a node."""
         self.abort_dials(routes)
         self.call_pipelined(partial(APIConsumer.delete, f"/proxies/{route.name}") for route in routes)
         self.populate(routes, discarded, enabled=False)

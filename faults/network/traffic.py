@@ -14,9 +14,9 @@ MAX_PAUSE_S = 0.5
 
 
 class ByteCounter:
-    """The bytes that the proxies of `servers` have received from each end. Not thread-safe.
+    """A counter of the bytes that each Toxiproxy proxy has received from its source and its target. Not thread-safe.
 
-    A connection takes its counter with it when it closes, so the totals can be too low, but never too high.
+    The kernel discards a connection's counter when it closes, so the totals can be too low, but never too high.
     """
 
     def __init__(self, servers: Mapping[str, ToxiproxyServer]) -> None:
@@ -30,7 +30,7 @@ class ByteCounter:
         self._due_s = 0.0
 
     def count(self, routes: Collection[Route]) -> None:
-        """Update the byte counts `from_source` and `from_target` for these routes."""
+        """Add the bytes that these routes' proxies have newly received to `from_source` and `from_target`."""
         connections = {connection.inode: connection for connection in host.open_connections()}
         self._counted = {inode: counted for inode, counted in self._counted.items() if inode in connections}
         for source in {route.link.source for route in routes}:
@@ -41,7 +41,7 @@ class ByteCounter:
                 self._counted[end.inode] = received
 
     def count_if_due(self, routes: Collection[Route]) -> None:
-        """Update the byte counts at growing intervals, up to `MAX_PAUSE_S`. New `routes` reset the interval."""
+        """Update the routes' byte totals if due. The interval grows to `MAX_PAUSE_S`, and resets if `routes` change."""
         now_s = time.monotonic()
         if routes != self._watched:
             self._watched = routes
@@ -53,8 +53,6 @@ class ByteCounter:
 
 
 class _Reading(NamedTuple):
-    """The bytes that one connection has carried in each direction."""
-
     link: Link
     from_source: int = 0
     to_source: int = 0
@@ -72,7 +70,7 @@ class ActivityMeter:
         self._attempts.append(link)
 
     def read(self, routes: Collection[Route]) -> list[Activity]:
-        """Return the activity since the last call, for each link that has any."""
+        """Return the bytes sent and the connections opened and closed since the last call, for each busy link."""
         if not routes:
             return []
         attempts = Counter(self._attempts.pop() for _ in range(len(self._attempts)))  # Other threads may append.
