@@ -11,7 +11,7 @@ SIGNAL_STATUS_BASE = 128
 
 
 def command_for(commands: Sequence[Sequence[str]]) -> list[str]:
-    """Return the command that runs these commands side by side."""
+    """Return a command that runs all `commands` in parallel as one node, and exits as soon as one of them does."""
     return [sys.executable, "-I", "-S", __file__, *map(shlex.join, commands)]
 
 

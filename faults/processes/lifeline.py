@@ -11,7 +11,7 @@ from faults.processes.signals import handled
 
 
 def release_forkserver() -> None:
-    """In a child of the forkserver, close the pipe end that keeps the forkserver alive. For Python 3.11 to 3.14."""
+    """In a child of the forkserver, close the inherited pipe that would make the forkserver outlive the bench."""
     with written_for("the forkserver of Python 3.11 to 3.14"):
         inherited: Any = forkserver._forkserver
         alive_fd: int | None = inherited._forkserver_alive_fd

@@ -93,8 +93,8 @@ def launch(
 ) -> ManagedProcess:
     """Run the importable function `target(*args)` in a child that dies with this process.
 
-    A syscall interceptor cannot be shared between children. Unless the child `shares_memory`, its supervisor does not
-    poll for shared memory to remove.
+    Each child needs its own syscall `interceptor`, if any. With `shares_memory`, the shared memory that the child
+    leaves behind is removed after its exit, which requires polling.
     """
     intercepting = interceptor.installer() if interceptor else contextlib.nullcontext()
     with SPAWN_LOCK, postponed(), intercepting as installer:
@@ -118,7 +118,7 @@ def launch_program(
     folder: Path | None = None,
     shares_memory: bool = True,
 ) -> ManagedProcess:
-    """Start a program in `folder` (default: the current one), appending its output to `output`. See `launch`."""
+    """Start a program that dies with this process. It runs in `folder` if given, and appends its output to `output`."""
     arguments = (list(argv), dict(env), folder or Path.cwd(), output)
     return launch(_execute, arguments, name=name, interceptor=interceptor, shares_memory=shares_memory)
 
@@ -219,7 +219,7 @@ class ManagedProcess:
             self.wait(supervisor.KILL_POLL_S)
 
     def kill_childless_wrapper(self) -> None:
-        """Kill the program's wrapper shell if a signal from this process has ended its child. Call this periodically.
+        """Kill the program if a test has killed the child of its wrapper shell, as with `os.kill`. Call periodically.
 
         After ``a & b & wait``, nothing would start that child again. Any other parent handles the loss by itself.
         """
@@ -288,7 +288,7 @@ class ManagedProcess:
         return supervisor.descendants(self._supervisor.pid) if self.alive else []
 
     def kill(self) -> None:
-        """Send SIGKILL to all processes, wait until they are gone, and close the interceptor."""
+        """Send SIGKILL to the program and its descendants, wait until they are gone, and stop intercepting syscalls."""
         self.begin_kill()
         self.join()
 
@@ -362,7 +362,7 @@ class ManagedProcess:
         return forced
 
     def join(self, timeout_s: float | None = None) -> None:
-        """Wait up to `timeout_s`, or for ever, until all processes are gone. If they are, close the interceptor."""
+        """Wait up to `timeout_s`, or for ever, until all processes are gone. If they are, release their resources."""
         self.wait(timeout_s)
         if not self.alive and self._close_control.still_active():
             _ = self.pid  # It cannot be read from a closed socket.
@@ -388,7 +388,7 @@ def pause_all(programs: Sequence[ManagedProcess]) -> None:
 
 
 def pause_all_but_helpers(programs: Sequence[ManagedProcess]) -> None:
-    """Send SIGSTOP to the programs and to their descendants that are older than `HELPER_AGE_S`."""
+    """Freeze the programs before a kill, except for just-forked children, which would outlive a `kill -9 PID`."""
     pids = []
     for program in programs:
         program.is_halted = True
@@ -416,14 +416,14 @@ def _has_resumed(pid: int) -> bool:
 
 
 def _is_at_breakpoint(pid: int) -> bool:
-    """Return whether a debugger holds all threads. A tracer of system calls stops each only for a moment."""
+    """Return whether a debugger has stopped all threads. A tool such as strace stops each only for a moment."""
     if host.state(pid) != proc.STOPPED_BY_TRACER:
         return False
     return set(map(proc.state, host.threads(pid))) == {proc.STOPPED_BY_TRACER}
 
 
 def _is_halted(pid: int) -> bool:
-    """Return whether SIGSTOP has taken effect. A process in disk sleep counts, after each thread gets SIGSTOP too."""
+    """Return whether SIGSTOP has taken effect. If the process is in disk sleep, stop each thread and return True."""
     state = host.state(pid)
     if state != proc.DISK_SLEEP:
         return state in proc.HALTED

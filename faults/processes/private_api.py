@@ -10,7 +10,7 @@ from typing import Any
 
 @contextlib.contextmanager
 def written_for(version: str) -> Iterator[None]:
-    """Turn an AttributeError in the block into an ImportError that names the supported version."""
+    """Guard a use of a library's private API: an AttributeError becomes an ImportError that asks for `version`."""
     try:
         yield
     except AttributeError as error:

@@ -38,7 +38,7 @@ class SharedMemory:
         self._examined: tuple[set[int], set[int]] = (set(), set())
 
     def claim(self, list_pids: Callable[[], Collection[int]], *, again: bool = False) -> None:
-        """Mark for `remove` the new segments and /dev/shm files of the processes that `list_pids` returns.
+        """Note the new shared memory of the processes that `list_pids` returns, so that `remove` can delete it later.
 
         Reading a process's mappings is slow, so this happens only when the objects have changed, or with `again`.
         """
@@ -82,7 +82,6 @@ class SharedMemory:
 
 
 def _segments() -> dict[int, Segment]:
-    """Return the machine's System V segments by ID."""
     segments = {}
     for line in proc.read("sysvipc/shm").splitlines()[1:]:
         _, number, _, _, creator, _, attachments, *_ = line.split()

@@ -43,7 +43,7 @@ _sent: dict[int, SentSignal] = {}
 
 
 class SignalMonitor:
-    """A monitor of the signals to one program and its descendants. It ignores signals from before its creation."""
+    """A detector of whether a program was ended by the user's signal. It ignores signals from before its creation."""
 
     def __init__(self) -> None:
         _audit_kills()
@@ -62,7 +62,7 @@ class SignalMonitor:
     def infer(
         self, exit_code: int, output: str, own_signals: Collection[int], to_descendants: Collection[int]
     ) -> signal.Signals | None:
-        """Return the external signal that the process's exit status and output prove, if any.
+        """Return the signal that ended the program, if its exit status and output prove that it came from outside.
 
         `own_signals` and `to_descendants` are those that the program has sent to itself and to its descendants.
         """

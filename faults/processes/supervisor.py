@@ -53,7 +53,7 @@ def send_signal(pids: Iterable[int], number: signal.Signals) -> None:
 
 
 def fork_program(bench: socket.socket, *, shares_memory: bool) -> None:
-    """Fork, and return only in the child. The parent supervises it, and reports over the socket `bench`.
+    """Fork, and return only in the child. The parent stays its supervisor, which the socket `bench` controls.
 
     The child has its own process group, and default signal handlers except for the two signals that Python ignores.
     """

@@ -43,6 +43,6 @@ def why_unavailable() -> str | None:
 
 
 def _probe(peer: Address) -> None:
-    """Connect to a peer that is not listening, and exit with the errno. Succeeds only if redirected."""
+    """Test syscall interception with a connection that succeeds only if it is redirected. Exit with the errno."""
     with socket.socket() as client:
         sys.exit(client.connect_ex(peer))

@@ -37,7 +37,7 @@ SYSCALL = b"\x0f\x05"
 
 
 def allow(pid: int) -> None:
-    """Try to let any process of the same user trace the descendant `pid` despite Yama. Works only on x86-64."""
+    """Try to let the user's debugger attach to the descendant `pid` where Yama forbids that. Works only on x86-64."""
     is_restricted = proc.read("sys/kernel/yama/ptrace_scope").strip() == b"1" and os.geteuid() != 0
     if is_restricted and platform.machine() == "x86_64":
         with contextlib.suppress(OSError):

@@ -131,7 +131,7 @@ def set_offset(process: psutil.Process, offset_s: int) -> bool:
 
 
 def _is_within_jump(position: int, jumps: Mapping[int, bytes]) -> bool:
-    """Return whether a thread at the vDSO offset `position` is in the middle of code that `jumps` would overwrite."""
+    """Return whether a thread at the vDSO offset `position` is inside code that the clock patch would overwrite."""
     return any(entry < position < entry + len(jump) for entry, jump in jumps.items())
 
 
@@ -158,7 +158,7 @@ def why_unavailable() -> str | None:
 
 @cache
 def _patch() -> tuple[dict[int, bytes], int, bytes]:
-    """Build the vDSO patch: jump instructions by position, the clock offset's position, and the replacement code."""
+    """Return the vDSO patch that shifts the clock: jumps by position, the offset's position, and the new code."""
     processor = PROCESSORS[platform.machine()]
     vdso = proc.vdso(os.getpid())
     with Path("/proc/self/mem").open("rb", buffering=0) as memory:
