@@ -42,7 +42,7 @@ HANGUP_DEADLINE_S = 1.0
 
 
 class AioRequest(NamedTuple):
-    """A `struct iocb` at `address` in the caller's memory."""
+    """A Linux asynchronous I/O request (`struct iocb`), at `address` in the intercepted process's memory."""
 
     address: int
     flags: int
@@ -82,7 +82,7 @@ class AioErrors:
         self._redirected[request.address] = (call.thread, request.flags, original, replacement)
 
     def restore(self, call: Syscall) -> None:
-        """Undo `inject`'s edits to the AIO requests that this thread submitted earlier, or that `call` resubmits."""
+        """Restore the AIO requests that were rewritten to fail, at their thread's next syscall or on resubmission."""
         for address, (thread, flags, original, replacement) in list(self._redirected.items()):
             with contextlib.suppress(*UNREADABLE):
                 is_resubmitted = any(request.address == address for request in aio_requests(call))

@@ -28,9 +28,9 @@ POLL_S = 0.002
 
 
 class Breakpoint:
-    """A request to suspend a process just before one syscall, or just `after` it.
+    """A request to suspend a process just before one syscall, or just `after` it, so that a fault can begin there.
 
-    With `holds`, the syscall first waits for `HOLD_S`. `after` needs `seccomp.can_stop_after_call`.
+    With `holds`, the syscall first waits for `HOLD_S` while the other threads run on. `after` needs Linux 5.19.
     """
 
     def __init__(self, *, after: bool, holds: bool = True) -> None:
@@ -43,7 +43,7 @@ class Breakpoint:
         self._lock = threading.Lock()
 
     def stop(self, call: Syscall) -> bool:
-        """Send SIGSTOP to the syscall's thread, unless `wait` has timed out. Return whether to run the syscall now."""
+        """Suspend the process at this syscall, unless the breakpoint has expired. Return whether to run the call."""
         with self._lock:
             if self._is_decided.is_set():
                 return True
@@ -64,7 +64,7 @@ class Breakpoint:
 
 
 class FileWatcher:
-    """An observer of a node's file syscalls in the folder `data`, across restarts. `on_call` can set breakpoints."""
+    """A hook that passes a node's file syscalls in `data` to the callback `on_call`, which can suspend it at one."""
 
     def __init__(self, data: Path) -> None:
         self.on_call: Callable[[FileSyscall], Breakpoint | None] | None = None

@@ -85,7 +85,7 @@ DatagramFilters = Mapping[Address, Callable[[], bool]]
 
 
 def _install(bench: socket.socket, code: bytes) -> None:
-    """In the child, run `seccomp.install` and send its listener to the bench. On failure, send the error and exit."""
+    """In the child, install the seccomp filter and send its descriptor to the bench, or send the error and exit."""
     with bench:
         try:
             listener = seccomp.install(code)
@@ -101,9 +101,9 @@ def _install(bench: socket.socket, code: bytes) -> None:
 class SyscallInterceptor:
     """A handler of a program's syscalls, from start to exit, that redirects connections and injects disk faults.
 
-    `dial` maps each peer's address to the address of its link's proxy. `synced` and `watcher` follow the node's data
-    folder. `faults.processes.managed` installs and closes the interceptor. Disk faults may be changed at any time.
-    The disk can become full only with a `space`, which slows down every write.
+    `dial` maps each peer's address to that of its link's proxy. `synced` records what would survive a power loss, and
+    `watcher` can suspend the program at a file syscall. The disk can become full only with a `space`, which slows down
+    every write. Disk faults may change at any time. `faults.processes.managed` installs and closes the interceptor.
     """
 
     def __init__(
@@ -154,7 +154,7 @@ class SyscallInterceptor:
 
     @contextlib.contextmanager
     def installer(self) -> Iterator[Callable[[], None]]:
-        """Start the handler thread, and yield the function that installs the filter. Start the child in the block."""
+        """Yield a function that a child calls to have its syscalls intercepted. Start that child within the block."""
         self._recorder = SyncRecorder(self._tracker) if self._tracker else None
         self._thread.start()
         try:
@@ -165,7 +165,7 @@ class SyscallInterceptor:
             raise
 
     def close(self) -> None:
-        """Stop serving; call this after the process dies. Surviving descendants can no longer connect or fsync."""
+        """Stop handling syscalls, once the process has died. Surviving descendants can no longer connect or fsync."""
         # Wakes the thread, whether it waits for the installation or for a call.
         with contextlib.suppress(OSError):
             self._child_socket.shutdown(socket.SHUT_RDWR)
@@ -226,7 +226,7 @@ class SyscallInterceptor:
             self.own_signals.add(number)
 
     def _next_release_ms(self) -> float | None:
-        """Return the milliseconds until the next held or delayed call is due, or None if there is none."""
+        """Return the milliseconds until a syscall's wait for a breakpoint or slow disk ends, or None if none waits."""
         if not self._at_breakpoint and not self._delayed:
             return None
         deadlines_s = [point.due_s for point, _ in self._at_breakpoint.values()]
@@ -269,7 +269,7 @@ class SyscallInterceptor:
             self._allow(call)
 
     def _allow(self, call: Syscall) -> None:
-        """Let the call run, unless it is in `REFUSED`. A sync is recorded first, so it cannot cover a later write."""
+        """Record the syscall's effect on files, then let it run. Refuse io_uring and reflinks, which hide writes."""
         if self._recorder and seccomp.is_always_intercepted(call):
             self._recorder.record(call)
         try:
@@ -282,7 +282,7 @@ class SyscallInterceptor:
             call.skip(result)
 
     def _open_if_synchronous(self, call: Syscall) -> int | None:
-        """If the call opens an O_SYNC or O_DSYNC data file, open it for the caller and return the result, else None."""
+        """If the call opens an O_SYNC data file, open it so that writes are intercepted. Return the result or None."""
         if not self._tracker or not self._data:
             return None
         if synchronous.is_synchronous_duplication(call, self._data):
@@ -295,7 +295,7 @@ class SyscallInterceptor:
         return result
 
     def _filtered_datagram(self, call: Syscall) -> tuple[Callable[[], bool], int] | None:
-        """For a datagram to a peer's UDP port, return its drop predicate and length. Return None for other calls."""
+        """If the call sends UDP to a peer, return a function that decides whether to drop it, and its length."""
         if call.name not in ("sendto", "sendmsg") or not self._datagram_filters:
             return None
         try:
@@ -311,7 +311,7 @@ class SyscallInterceptor:
         return None
 
     def _handle_addresses(self, call: Syscall) -> int:
-        """Redirect or note the destinations of a call. Return the errno to fail it with, or 0."""
+        """Record where a syscall connects or sends, and redirect peer connections to proxies. Return an errno, or 0."""
         try:
             memory = os.open(f"/proc/{call.thread}/mem", os.O_RDWR)
         except PermissionError:
@@ -417,7 +417,7 @@ class SyscallInterceptor:
             self.hits["failed"] -= 1
 
     def _delay(self, call: Syscall, *, is_hit: bool = True) -> None:
-        """Delay the call by `extra_s`, and count it as slowed if `is_hit`. A restarted call keeps its deadline."""
+        """Delay the syscall as a slow disk would, and count it if `is_hit`. A restarted call keeps its deadline."""
         if self.extra_s and is_hit:
             self.hits["slow"] += 1
         until_s = time.monotonic() + self.extra_s
@@ -445,7 +445,7 @@ class SyscallInterceptor:
 
 
 def _address_buffers(call: Syscall, memory: int) -> list[tuple[int, int]]:
-    """Return the pointer and length of each address in one of the `ADDRESSED_CALLS`."""
+    """Return the pointer and length of each destination sockaddr of a `connect`, `sendto`, `sendmsg` or `sendmmsg`."""
     _, pointer, count, _, destination, length = call.arguments
     if call.name == "connect":
         return [(pointer, count)]

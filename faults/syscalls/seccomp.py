@@ -315,9 +315,9 @@ class _Program(ctypes.Structure):
 
 
 def build_filter(*, allocations: bool, datagrams: bool) -> bytes:
-    """Return the BPF program that selects the calls to intercept.
+    """Return the seccomp BPF program that selects the syscalls to intercept.
 
-    `allocations` adds `ALLOCATING_CALLS`, and `datagrams` adds `sendmsg` with MSG_NOSIGNAL.
+    `allocations` adds the calls that a full disk can fail. `datagrams` adds `sendmsg` with MSG_NOSIGNAL, for UDP loss.
     """
     architecture = _architecture()
     by_call = [(LOAD, 0, 0, NUMBER_OFFSET)]
@@ -368,7 +368,7 @@ def _architecture() -> Architecture:
 
 
 def is_always_intercepted(call: Syscall) -> bool:
-    """Return whether the basic filter intercepts this syscall, without the rules for full disks and O_SYNC writes."""
+    """Return whether this syscall is intercepted in any case, and not just for a full disk or an O_SYNC file."""
     if call.name in FLAG_CONDITIONS:
         argument, flags = FLAG_CONDITIONS[call.name]
         return bool(call.arguments[argument] & flags)
@@ -409,13 +409,13 @@ def stop_thread(thread: int) -> None:
 
 
 def enable_sync_wakeups(listener: int) -> None:
-    """Enable faster, same-CPU wakeups if the kernel supports them (Linux 6.6)."""
+    """Speed up intercepted syscalls by waking their handler on the same CPU, if the kernel can (Linux 6.6)."""
     with contextlib.suppress(OSError):
         fcntl.ioctl(listener, SET_FLAGS, SECCOMP_USER_NOTIF_FD_SYNC_WAKE_UP)
 
 
 def receive(listener: int) -> Syscall | None:
-    """Return the next call from a readable listener, or None if the caller was killed."""
+    """Read the next intercepted syscall from the seccomp descriptor `listener`. Return None if its caller has died."""
     notification = bytearray(NOTIFICATION.size)
     try:
         fcntl.ioctl(listener, RECEIVE, notification)

@@ -64,7 +64,7 @@ def is_synchronous_open(call: Syscall, data: Path) -> bool:
 
 
 def open_for_caller(call: Syscall) -> int | None:
-    """Open a file on behalf of the intercepted process, and return the syscall's result: a descriptor or -errno.
+    """Open an O_SYNC file for the caller, under a descriptor whose writes are intercepted. Return that or -errno.
 
     Returns None if the process must run the syscall itself. Raises OSError.
     """

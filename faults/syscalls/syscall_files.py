@@ -1,4 +1,4 @@
-"""Translation of intercepted syscalls into `SyncTracker` records. Their files are looked up through /proc."""
+"""Reporting of intercepted file syscalls to the `SyncTracker`, which determines what a power loss discards."""
 
 import contextlib
 import errno
@@ -58,7 +58,7 @@ class _PendingOpen(NamedTuple):
 
 
 class SyncRecorder:
-    """A recorder that reports a program's file syscalls to a `SyncTracker`, each before it runs."""
+    """A recorder of a program's file syscalls, from which a `SyncTracker` determines what a power loss discards."""
 
     def __init__(self, tracker: SyncTracker) -> None:
         self._tracker = tracker
@@ -74,7 +74,7 @@ class SyncRecorder:
         self._tracker.record_exit()
 
     def record(self, call: Syscall) -> None:
-        """Report to the tracker how a call that is about to run syncs or changes files."""
+        """Record how a syscall that is about to run syncs or changes files, for a later power loss."""
         self._resolve_opens()  # Before a rename, or this thread's next open.
         if call.name in PARTLY_TRACKED:
             interface, consequence = PARTLY_TRACKED[call.name]
@@ -95,7 +95,7 @@ class SyncRecorder:
                     self._record_open(call)
 
     def record_failure(self, call: Syscall) -> bool:
-        """Discard the data of an fsync that is to fail. Return False, to let it succeed, if the old data is unknown."""
+        """Discard unsynced data for a failing fsync. Return False if that is impossible, so the fsync must succeed."""
         self._resolve_opens()
         with self._reporting_errors():
             can_fail = [self._tracker.record_failed_sync(path, span) for path, span in synced_files(call)]
@@ -162,7 +162,7 @@ class SyncRecorder:
         self._resolve_opens()
 
     def _resolve_opens(self) -> None:
-        """Report to the tracker the files opened with O_SYNC or O_DIRECT that exist by now."""
+        """Exempt from power loss the files that were being opened with O_SYNC or O_DIRECT, once they exist."""
         for thread, (folder, name, is_durable) in list(self._opens_by_thread.items()):
             with self._reporting_errors():
                 path = Path(f"/proc/self/fd/{folder}/{name}")
@@ -172,7 +172,7 @@ class SyncRecorder:
 
     @contextlib.contextmanager
     def _reporting_errors(self) -> Iterator[None]:
-        """Catch errors from inspecting a syscall, and report them to the tracker unless the file or process is gone."""
+        """Catch errors from inspecting a syscall. Unless the file or process is gone, assume that a sync was missed."""
         try:
             yield
         except (FileNotFoundError, NotADirectoryError, ProcessLookupError):
@@ -182,7 +182,7 @@ class SyncRecorder:
 
 
 def _bypasses_sync(call: Syscall) -> bool:
-    """Return whether this syscall, one of `BYPASSES`, lets written data reach the disk without an fsync."""
+    """Return whether this syscall, such as a `sync_file_range`, lets data reach the disk without an fsync."""
     _, second, third, fourth, *_ = call.arguments
     if call.name == "sync_file_range":
         return not fourth & INT_MASK & ~ALL_SYNC_FILE_RANGE_FLAGS and second + third < 1 << 63
