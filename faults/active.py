@@ -25,7 +25,8 @@ T = TypeVar("T")
 class ActiveFaults(Generic[T, S]):
     """The effects of the active faults on some nodes or links. Thread-safe.
 
-    `healthy` is the state without faults. `enforce` applies each change under `lock`, given its targets' old states.
+    `healthy` is the state without faults. The callback `enforce` applies each change to the cluster. It runs under
+    `lock`, and gets the previous states of the changed nodes or links.
     """
 
     def __init__(self, targets: Iterable[T], healthy: S, enforce: Callable[[Mapping[T, S]], None]) -> None:
@@ -44,7 +45,7 @@ class ActiveFaults(Generic[T, S]):
             self.states = {**self.states, **dict.fromkeys(new, self._healthy)}
 
     def add(self, targets: Sequence[T], effect: S) -> None:
-        """Add an effect to the targets. If `enforce` raises, remove the effect again and re-raise."""
+        """Apply a fault's effect to these nodes or links. If that raises, remove the effect again and re-raise."""
         try:
             self._change(targets, lambda effects: effects.append(effect))
         except BaseException:

@@ -73,7 +73,7 @@ def converts_arguments(function: Callable[P, T]) -> Callable[P, T]:
 
 
 def converts_method_arguments(cls: type[T]) -> type[T]:
-    """Apply `converts_arguments` to each public method that a class defines."""
+    """Make each public method of a class convert its arguments to their annotated types, or raise UserError."""
     for name, member in list(vars(cls).items()):
         if inspect.isfunction(member) and not name.startswith("_"):
             setattr(cls, name, converts_arguments(member))
@@ -81,7 +81,7 @@ def converts_method_arguments(cls: type[T]) -> type[T]:
 
 
 def convert_fields(instance: Any, owner: str = "") -> None:
-    """Convert a struct's or dataclass's fields in place, as `convert` does. `owner` defaults to the class name."""
+    """Convert each field to its annotated type in place, or raise a UserError that names `owner` or the class."""
     cls: type = type(instance)
     defaults = _field_defaults(cls)
     for name, converter in _field_converters(cls).items():
@@ -178,7 +178,7 @@ def _require_instance(cls: type, value: T) -> T:
 
 
 def _to_string(value: object) -> str:
-    """Return a string as a plain `str`, because records cannot serialize a subclass. Refuse any other value."""
+    """Return a string as a plain `str`, because a subclass cannot be serialized. Refuse any other value."""
     if type(value) is str:
         return value
     return str.__str__(_require_instance(str, value))

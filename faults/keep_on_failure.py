@@ -54,7 +54,7 @@ class KeepOnFailure:
                 end()
 
     def keep_faults(self) -> None:
-        """Drop the deferred cleanups at the end of the scenario, leaving the faults active."""
+        """Give up healing the faults that an exception has left active. Call this at the end of the scenario."""
         self._deferred.clear()
 
     def _is_unwinding(self) -> bool:

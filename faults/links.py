@@ -77,7 +77,7 @@ class Route:
 
     @property
     def suffix(self) -> str:
-        """The part of the name that distinguishes the proxies of one link."""
+        """The end of the proxy's name, which tells the proxies of one link apart. Usually the target port's name."""
         return f"{self.port_name}.relayed" if self.via else self.port_name
 
 
@@ -118,7 +118,7 @@ class PortCut(NamedTuple):
 
 @dataclass(frozen=True)
 class LinkToxic:
-    """The effect of a `faults.kinds.Toxic`, which explains the fields."""
+    """A custom Toxiproxy toxic in a link's fault state. `faults.kinds.Toxic` explains the fields."""
 
     type: str
     attributes: tuple[tuple[str, float], ...]
@@ -138,7 +138,7 @@ class LinkToxic:
 
 @dataclass(frozen=True)
 class LinkState:
-    """The effect of one or more faults on a link. The faults' own fields limit the values."""
+    """The combined effect of the faults on a link, such as a cut or a delay. The default is a healthy link."""
 
     cut: Mode | None = None
     latency_ms: int = 0
@@ -157,7 +157,7 @@ class LinkState:
         convert_fields(self)
 
     def __add__(self, other: LinkState) -> LinkState:
-        """Combine two states: the stricter cut, the lower limit, summed delays and independent noise."""
+        """Combine overlapping faults: the stricter cut and limit win, delays add up, and probabilities compound."""
         rates = [rate for rate in (self.rate_kib_s, other.rate_kib_s) if rate is not None]
         return LinkState(
             cut=max(self.cut, other.cut, key=STRICTNESS.index),

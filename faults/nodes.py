@@ -62,7 +62,7 @@ class NodeState:
 
     @property
     def may_stop_node(self) -> bool:
-        """Whether these faults may make the node exit."""
+        """Whether the node has a disk error on which it may exit by itself: a full disk or a failing fsync."""
         return self.disk_full or self.fsync_fails
 
 

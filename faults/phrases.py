@@ -26,7 +26,7 @@ def describe_links(directed: Iterable[Link]) -> str:
 
 
 def describe_target(name: str) -> str:
-    """Return a node's name, or a role with its article."""
+    """Return a node or role as it reads in a sentence: "n1", "the leader" or "a follower"."""
     return {"leader": "the leader", "follower": "a follower", "any": "any node"}.get(name, name)
 
 

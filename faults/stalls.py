@@ -36,7 +36,7 @@ class StallPeriod(NamedTuple):
 
 
 class Clock:
-    """A monotonic clock that detects stalls of this process from long gaps between readings. Thread-safe."""
+    """A monotonic clock that detects from gaps between readings when this process did not run. Thread-safe."""
 
     def __init__(self) -> None:
         self.periods: list[StallPeriod] = []
@@ -47,7 +47,7 @@ class Clock:
         self._lock = threading.RLock()  # A signal handler may read the clock.
 
     def read(self) -> tuple[float, float]:
-        """Return the monotonic time, and the total seconds of stalls."""
+        """Return the monotonic time, and the total seconds in which this process did not run, as after Ctrl-Z."""
         with self._lock:
             last_s, last_boot_s = self._last_s
             now_s = time.monotonic()
@@ -62,7 +62,7 @@ class Clock:
 
     @contextlib.contextmanager
     def ticking(self) -> Iterator[None]:
-        """Treat long gaps between readings as stalls until the block ends. The block must `read` at every tick."""
+        """During the block, treat a long gap between `read` calls as a suspension. The block must `read` regularly."""
         with self._lock:
             self.read()
             self._watchers += 1
@@ -105,7 +105,7 @@ def wait(event: threading.Event, timeout_s: float) -> bool:
 
 
 def poll(condition: Callable[[], T], timeout_s: float, pause_s: float = POLL_S) -> T:
-    """Call `condition` until its result is truthy or `timeout_s` has passed on `awake_s`. Return the last result."""
+    """Poll `condition` until it is truthy, for up to `timeout_s` of unsuspended time. Return its last result."""
     deadline_s = awake_s() + timeout_s
     while not (result := condition()) and awake_s() < deadline_s:
         time.sleep(pause_s)
