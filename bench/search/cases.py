@@ -105,17 +105,21 @@ class SearchSpace(NamedTuple):
 
     def _why_not_runnable(self, rounds: Sequence[RoundSpec], without: Collection[str]) -> str:
         """Return why the first of these rounds cannot be run, and what to change."""
-        advice = "check --rounds, --faults, --nodes and `unsupported`"
         if not rounds:
-            return advice
+            return "check --rounds, and `unsupported` in the system config"
         example = rounds[0]
         for need in example.needs:
             if reason := why_unsupported_here(need, self.system):
                 return f"for {example.name}, {reason}"
-        why = f"{example.name} needs {counted(example.minimum, 'node')}, {', '.join(example.needs)}"
         if "workload" in without and "workload" in example.needs:
-            why += ", and a round for a cluster without data must declare needs_writes=False"
-        return f"{why}; {advice}"
+            return f"{example.name} writes, but a round for a cluster without data must declare needs_writes=False"
+        for need in example.needs:
+            if need in self.left_out:
+                return f"{example.name} needs {need}, which --faults leaves out"
+            if need in without:
+                return f"for {example.name}, {self.system.definition.why_unsupported(need)}"
+        parity = ", and an odd number" if "odd_size" in example.needs else ""
+        return f"{example.name} needs at least {counted(example.minimum, 'node')}{parity}; change --nodes"
 
     def _size_of(self, seed: int) -> int:
         return self.sizes[seed % len(self.sizes)]

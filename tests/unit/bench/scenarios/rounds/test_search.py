@@ -193,7 +193,8 @@ def test_the_summary_of_a_resumed_search_has_its_earlier_violations(tmp_path: Pa
     [
         ("--faults cuts", "'cuts'"),
         ("--rounds missing.py", "missing.py"),
-        ("--rounds two_votes --faults -pause", "no round is left"),
+        ("--rounds two_votes --faults -pause", "no round is left to run: two_votes needs pause, which --faults"),
+        ("--rounds two_votes --nodes 2", "two_votes needs at least 3 nodes"),
         ("--faults cut,-cut", "leaves no fault"),
         ("--rounds -two_vote", "there is no round 'two_vote'; did you mean two_votes"),
         ("--rounds two_votes+then_restart", "cannot select then_restart: the search draws the modifiers"),
