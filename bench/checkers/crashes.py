@@ -113,7 +113,7 @@ def _exit_result(exited: Exit) -> CheckResult:
     if exit_status(exited) is None:  # The phrase already has the exception of a simulated node.
         return _result(exited, name, phrase)
     if error := exit_error(exited):
-        phrase += f" after it logged: {message_of(error)}"
+        phrase += f"; its last logged error: {message_of(error)}"
         return _result(exited, f"{name}, {_pattern_as_text(error_pattern(error))}", phrase)
     output = exited.printed.splitlines()[-MAX_LAST_LINES:]
     return _result(exited, name, phrase, tuple(f"last output: {message_of(line.strip())}" for line in output))

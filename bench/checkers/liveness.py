@@ -356,9 +356,9 @@ def _responses(outage: Outage, evidence: Evidence) -> Iterator[str]:
     for node in sorted(counts, key=lambda node: (node not in outage.result.nodes, node)):
         status = last_statuses.get(node)
         if status is None or status.role == "Unknown":
-            yield f"requests to {node} meanwhile"
+            yield f"requests to {node} until the deadline"
         else:
-            yield f"requests to {node} (last seen as {status.role}{in_term(status.term)}) meanwhile"
+            yield f"requests to {node} (last seen as {status.role}{in_term(status.term)}) until the deadline"
         for response, count in counts[node].most_common(MAX_RESPONSES):
             yield f"{count:7} x {response}"
 

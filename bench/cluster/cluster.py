@@ -460,7 +460,7 @@ class Cluster:
         `among` names the nodes from which the leader must come, such as one side of a partition. If the system reports
         no leader, each node is tried. For one attempt on one node, use ``client(node).put``.
         """
-        what = f"a leader acknowledges {key} = {value}"
+        what = f"the cluster acknowledges {key} = {value}"
         return self._retry_on_leader(lambda client: client.put(key, value), what, among, key).node
 
     def read_newest(self, key: str, among: Sequence[str] | None = None) -> str | None:

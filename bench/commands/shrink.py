@@ -1,5 +1,7 @@
 """The `shrink` command: reduces a failing case."""
 
+from pathlib import Path
+
 import click
 
 from bench import FUZZER, PROGRAM
@@ -7,6 +9,8 @@ from bench.commands.common.cases import case_options, prepare_runner, print_run,
 from bench.commands.common.options import GoDuration
 from bench.core.schedule import Schedule
 from bench.report.console import console, print_lines
+from bench.runs import store
+from bench.runs.folders import runs_path
 from bench.search.case_options import CaseOptions, find_case
 from bench.search.shrinker import SHRINK_S, Shrinker, as_test_hint, failure_to_shrink
 from faults.errors import UserError
@@ -29,8 +33,9 @@ def shrink_command(options: CaseOptions, source: str, round_file: str | None, li
     out = console()
     case, name, options = find_case(source, options, round_file)
     if isinstance(case.body, Schedule):
-        advice = f"remove faults from its file by hand, or for the bundled node use: {FUZZER} CASE --shrink"
-        raise UserError(f"cannot shrink {source}: it has a schedule, and no rounds or steps; {advice}")
+        file = source if Path(source).is_file() else store.find(runs_path(), source).folder / store.CASE
+        advice = f"delete faults from the file, or for the bundled node run: {FUZZER} {file} --shrink"
+        raise UserError(f"cannot shrink {name}: this command does not reduce faults at fixed times; {advice}")
     runner = prepare_runner(options, name, round_file)
     failed = failure_to_shrink(out, runner, case, source)
     limit_s = SHRINK_S if limit_ms is None else limit_ms / 1000

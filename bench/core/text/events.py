@@ -97,7 +97,7 @@ EVENTS: Mapping[str, EventFormat] = {
     "stands": EventFormat("stood for election in term {term}", EventKind.CAMPAIGN),
     "diverged": EventFormat("had applied a different log up to entry {index} than {nodes}", EventKind.DIVERGED),
 }
-LEASE_EXPIRED = "let its leader lease expire (it stepped down only later, in term {term})"
+LEASE_EXPIRED = "let its leader lease expire (it stepped down afterwards, in term {term})"
 CLAUSES: Mapping[str, str] = {
     "cause": " ({cause})",
     "by": " because of {by}",

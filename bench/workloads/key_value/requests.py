@@ -282,6 +282,6 @@ def not_served(op: Operation, blockers: str) -> str:
         problem = "refused" if op.outcome is Outcome.FAILED else "did not serve"
         return f"{op.node} {problem} the read: {detail}; {advice}"
     if op.outcome is Outcome.FAILED:
-        return f"{op.node} refused: {detail}; nothing was changed, retry later or on another node with --node"
+        return f"{op.node} refused: {detail}; nothing was changed, so retry after `heal`, or with another --node"
     hint = f"check with: python -m bench get {key} --consistency consistent"
     return f"{op.node} did not confirm: {detail}; {op.request.describe()} may or may not have happened, {hint}"

@@ -73,7 +73,7 @@ def test_operations_faults_and_roles_are_in_time_order() -> None:
         ["1.0000", "n1", "became Leader in term 2"],
         ["2.0000", "links", "n1<->n2 were cut (hold)"],
         ["2.5000", "client", "7  to n2: get k: ok, v"],
-        ["2.7500", "n1", "let its leader lease expire (it stepped down only later, in term 2)"],
+        ["2.7500", "n1", "let its leader lease expire (it stepped down afterwards, in term 2)"],
         ["3.0000", "links", "n1<->n2 were no longer cut (hold); that had affected 4 messages"],
     ]
 

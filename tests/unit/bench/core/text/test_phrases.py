@@ -82,7 +82,7 @@ def test_missing_leader_error_lists_active_faults() -> None:
         (
             Put("k", "v"),
             Response(Outcome.FAILED, "no leader", message="Nobody leads."),
-            "n1 refused: Nobody leads (n2 is down); nothing was changed, retry later or on another node with --node",
+            "n1 refused: Nobody leads (n2 is down); nothing was changed, so retry after `heal`, or with another --node",
         ),
         (
             Get("k", Freshness.LINEARIZABLE),

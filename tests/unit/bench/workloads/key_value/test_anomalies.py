@@ -193,7 +193,7 @@ def test_only_a_node_that_keeps_crashing_explains_an_outage(exit_s: float, verdi
     recovery = RecoveryFinished(60, 10, Stall(30, "n1 did not serve", ("n1",)), StallOutcome.RESTART_DID_NOT_HELP)
     found = results_of([OLD], Started(0, "n1"), Exited(exit_s, "n1", 1, "fatal: bad record"), recovery)
     assert [result.verdict for result in found] == verdicts
-    assert found[0].reason == "n1 exited with status 1 after it logged: fatal: bad record"
+    assert found[0].reason == "n1 exited with status 1; its last logged error: fatal: bad record"
     assert "n1 did not serve" in " ".join([found[-1].reason, *found[-1].notes])
 
 
@@ -203,7 +203,7 @@ def test_an_outage_shows_what_each_node_responded() -> None:
     (result,) = results_of(
         history, RecoveryFinished(60, 10, Stall(30, "n3 did not serve", ("n3",)), StallOutcome.RESTART_DID_NOT_HELP)
     )
-    assert [*map(str.strip, result.details)] == ["requests to n3 meanwhile", "2 x put: status 503: no leader"]
+    assert [*map(str.strip, result.details)] == ["requests to n3 until the deadline", "2 x put: status 503: no leader"]
 
 
 @pytest.mark.parametrize("cause", ["Caused by: no snapshot", "java.io.EOFException"])
