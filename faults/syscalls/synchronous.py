@@ -31,7 +31,7 @@ def is_synchronous_duplication(call: Syscall, data: Path) -> bool:
 
 
 def disk_requests(call: Syscall, data: Path) -> list[AioRequest]:
-    """Return the syncs and the unbuffered writes that the call submits for files in `data`. Raises OSError."""
+    """Return an `io_submit` call's fsyncs and direct or synchronous writes of files in `data`. Raises OSError."""
     requests = []
     for request in aio_requests(call):
         if request.is_sync or request.operation in IOCB_WRITES:

@@ -103,7 +103,7 @@ class ServiceProbes:
             backend.pass_time(backend.now_s + self.poll_s)
 
     def _waiting_since_s(self, access: Access, key: str) -> float:
-        """Return since when the test's reads or writes on the shard of `key` have gone unserved, or else infinity."""
+        """Return when the test began waiting for a successful `access` on `key`'s shard, or infinity if not waiting."""
         since_s = min(self._unserved_s[access, key].values(), default=math.inf)
         if not any(group.keeps_sending(access) for group in self._clients):
             return since_s

@@ -126,7 +126,7 @@ def _compiled(json_path: str) -> ParsedResult:
 
 
 class ConfiguredConnection(HttpConnection):
-    """A client's connection to a third-party node. Each request uses a node action, HTTP template or user function."""
+    """A connection to a third-party node by HTTP templates or user functions. Admin requests go to `administer`."""
 
     def __init__(
         self,

@@ -50,7 +50,7 @@ def transfer(db: Redis, target: dict[str, str], key: str) -> None:
 
 
 def members(db: Redis) -> list[str]:
-    """Return the addresses in CLUSTER NODES, including failed nodes, but not those in a handshake or without one."""
+    """Return the addresses in CLUSTER NODES. Include failed nodes, but skip those flagged `handshake` or `noaddr`."""
     return [
         address
         for address, node in db.cluster("NODES").items()
