@@ -34,6 +34,7 @@ MAX_LINE_CHARS = 200
 LIVE_LINE = re.compile(r"(?P<node>\S+) +(?P<at_s>\d+\.\d{4}) (?=[A-Z]+ )(?:INFO +log: ?)?(?P<text>.*)")
 SIMULATED_LINE = re.compile(r" *(?P<at_s>\d+\.\d{4})  (?P<node>\S+) +(?P<text>.*)")
 FRAME = re.compile(r"\s+at ")
+PYTHON_LIBRARY_FRAME = re.compile(r'  File ".*/lib/python3[.\d]*/(?!\w+-packages/)')
 TIMESTAMP = re.compile(r"\[?(\d{4}[-/]\d\d[-/]\d\d[T ]|\d\d \w{3} \d{4} )\d\d:\d\d:\d\d[\d.,:+Z-]*\]?\s+")
 MAX_COMPARED_CHARS = 500
 WORD = re.compile(r"(?<![\w/-])[^\W\d]++(?:-[^\W\d]++)*+(?![\w/-])")
@@ -215,9 +216,19 @@ def _around_panic(lines: list[LogLine], count: int) -> list[str]:
     """Format up to `count` lines: the panic near the end of `lines` with its stack, or else the last lines."""
     panic = _position_of_panic(lines)
     if panic is None:
-        return _readable_lines(lines[-LINES:])[-count:]
+        return _readable_lines(_without_library_frames(lines[-LINES:]))[-count:]
     before = LINES_BEFORE_PANIC if count >= STACK_LINES else 0
     return _readable_lines(lines[max(0, panic - before) : panic + count])[:count]
+
+
+def _without_library_frames(lines: Iterable[LogLine]) -> Iterator[LogLine]:
+    """Drop carets and standard library frames from Python tracebacks, so that a few lines reach the user's code."""
+    is_in_library = False
+    for line in lines:
+        if not line.message.startswith("    "):  # A frame's source lines have this indent.
+            is_in_library = bool(PYTHON_LIBRARY_FRAME.match(line.message))
+        if not is_in_library and line.message.strip(" ^~"):
+            yield line
 
 
 def _position_of_panic(lines: list[LogLine]) -> int | None:

@@ -31,6 +31,14 @@ def test_a_crash_shows_the_panic_with_its_stack() -> None:
     assert shown(log, Started(2, "n1"), result=crash) == ["panic: out of range", "raft.commitTo", "log.go:326"]
 
 
+def test_a_short_python_traceback_keeps_the_frame_of_the_program() -> None:
+    own = ['  File "/db/main.py", line 33, in recover', "    json.loads(line)"]
+    library = ['  File "/usr/lib/python3.11/json/decoder.py", line 355, in decode', "    raise error", "    ^^^^^"]
+    log = [LogLine("n1", 1, text) for text in (*own, "    ~~~~^^^^", *library, "ValueError: no JSON")]
+    crash = CheckResult("check", Verdict.CRASH, "", 1.5, nodes=("n1",))
+    assert shown(log, result=crash, most=3) == [*map(str.strip, own), "ValueError: no JSON"]
+
+
 @pytest.mark.parametrize(
     ("before", "after"),
     [
