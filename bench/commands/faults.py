@@ -172,7 +172,7 @@ def resume_command(nodes: tuple[str, ...], name: str) -> None:
     """Resume NODES, or all paused nodes and applications, with SIGCONT."""
     response = send_command(name, "resume", nodes=() if nodes == (ALL,) else _resolved(name, nodes))
     lines = [f"{node} is resumed" for node in response["resumed"]]
-    click.echo("\n".join(lines) or "nothing to resume there")
+    click.echo("\n".join(lines) or "nothing to resume: only a paused node can be resumed")
 
 
 @cluster_command("restart n1 --wipe")

@@ -66,7 +66,7 @@ def stacks_command(node: str | None, name: str) -> None:
     Threads that a healthy node also has are left out. The nodes keep running.
     """
     result = send_command(name, "stacks", node=node)
-    click.echo("threads that a healthy node does not have:")
+    click.echo("threads that differ from those of the healthy cluster; some may only wait for a faulty peer:")
     for line in result["lines"]:
         click.echo(f"  {line}")
     for file in result["files"]:

@@ -16,6 +16,7 @@ from bench.control.command_log import recording_commands, with_placeholders
 from bench.control.event_feed import EventFeed
 from bench.core import steps
 from bench.core.analysis import views
+from bench.core.errors import UnknownNodeError
 from bench.core.operations import AdminRequest, Invoke, Join, Leave, Operation, Outcome, TakeSnapshot, Transfer
 from bench.core.status import NodeStatus, leader_among, members_of
 from bench.core.text import phrases
@@ -355,7 +356,10 @@ class Commands:
         return {"node": write.node, "index": write.modify_index}
 
     def member(self, action: Literal["join", "leave", "transfer", "snapshot"], node: str) -> dict[str, Any]:
-        node = self._cluster.resolve(node)
+        try:
+            node = self._cluster.resolve(node)
+        except UnknownNodeError as error:
+            raise UnknownNodeError(f"{error}; `up --spare` starts further nodes that can join") from None
         requests: dict[str, AdminRequest] = {
             "join": Join(node),
             "leave": Leave(node),

@@ -104,7 +104,7 @@ def test_an_outage_of_reads_and_then_of_writes_is_announced_once(tmp_path: Path)
 def test_a_failed_run_lists_no_recovery_check_that_did_not_apply(tmp_path: Path) -> None:
     text = explain(run_with(crash, tmp_path).stored, whole=True)
     assert "n1 is running" in text
-    assert "only a run of rounds" not in text
+    assert "only the cases of `explore`" not in text
 
 
 @FAILURES

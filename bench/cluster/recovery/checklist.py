@@ -345,7 +345,7 @@ class RecoveryChecklist:
 
     def _restart(self, node: str) -> Result:
         if not any(self._evidence.records(timeline.RoundsPlanned)):
-            return CheckState.SKIPPED, "only a run of rounds ends with that restart"
+            return CheckState.SKIPPED, "only the cases of `explore` end with that restart"
         if set(RESTART_OF_ALL).intersection(self._began.lacks):
             return CheckState.SKIPPED, "the system config or --faults leaves that restart out"
         if cause := _cause_of_early_end(self._evidence):

@@ -66,7 +66,7 @@ def why_not_applicable(need: str) -> str | None:
         return "the bundled node sends no datagrams"
     is_of_other_workload = need in FUNCTIONS and not any(need in workload.needs for workload in KEY_VALUE)
     if need == "perform" or is_of_other_workload:
-        return f"the bundled node has no function {need}"
+        return f"the bundled node is a key-value store, and has no function {need}"
     return None
 
 

@@ -217,7 +217,7 @@ class _MissedWrite:
         write = self._missed.write
         if not self._current_nodes or self._read.node not in self._outdated_nodes or self._may_be_late():
             return None
-        reason = f"{self._contradiction()} to the end, unlike {listed(self._current_nodes)}"
+        reason = f"{self._contradiction()} even in its last read, unlike {listed(self._current_nodes)}"
         confirmation = self._last_confirmation()
         cited = (
             [write, confirmation, self._read]

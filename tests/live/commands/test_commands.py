@@ -244,6 +244,7 @@ def test_control_token_is_private_and_required(up: Terminal) -> None:
         (["partition", "n1,n2", "n2,n3"], "n2 cannot be on two sides"),
         (["partition", "n1"], "at least two groups"),
         (["kill", "n7"], "there is no node n7"),
+        (["member", "join", "n7"], "`up --spare` starts further nodes"),
         (["heal", "n1", "n2", "n3"], "a link has two sides"),
         (["heal", "n1", "n9"], "there is no node n9"),
         (["heal", "n1", "n1"], "there is no link from n1 to itself"),

@@ -219,7 +219,7 @@ def test_all_leaves_out_the_nodes_that_are_down(interactive: Interactive) -> Non
     run("kill n2")
     assert run("pause all") == "n1 and n3 are paused"
     assert run("resume n1") == "n1 is resumed"
-    assert run("resume n1") == "nothing to resume there"
+    assert run("resume n1") == "nothing to resume: only a paused node can be resumed"
 
 
 @pytest.mark.parametrize(("only", "left"), [(None, {}), ("Cut", {"n1->n2": "20ms", "n2->n1": "20ms"})])
