@@ -63,7 +63,7 @@ def why_not_applicable(need: str) -> str | None:
     if need == "eventual_consistency":
         return "the bundled node is linearizable"
     if need == "packet_loss":
-        return "the bundled node sends no datagrams"
+        return "the bundled node sends no datagrams (UDP); to disturb its TCP links, use cut or delay"
     is_of_other_workload = need in FUNCTIONS and not any(need in workload.needs for workload in KEY_VALUE)
     if need == "perform" or is_of_other_workload:
         return f"the bundled node is a key-value store, and has no function {need}"
