@@ -166,9 +166,10 @@ def test_config_reaches_a_worker_by_content_and_the_failing_run_comes_back(
     own = write_rounds(tmp_path)
     space = SearchSpace(system=SystemSpec.parse(str(config))).with_rounds([known_rounds(own)["once"]], 3)
     search = Search(space, CaseRunner(tmp_path / "runs", jobs=1, round_file=own), ((1, 1),), keep_going=True)
-    shutil.rmtree(toys)
+    hidden = toys.rename(tmp_path / "hidden")
     with dask_workers("local", search.runner.jobs, lambda _: None) as workers:
         list(search.run(workers))
+    hidden.rename(toys)  # The summary reads the system config.
     (run,) = store.runs_in(tmp_path / "runs").runs
     worst = search.result.failures[search.result.signatures[0]]
     assert "panic: at every start" in worst.result.reason
