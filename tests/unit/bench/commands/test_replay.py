@@ -73,7 +73,7 @@ def test_repeat_runs_the_schedule_again(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        ("shrink CASE", "tools.fuzz_node CASE --shrink"),
+        ("shrink CASE", "mine.json --shrink"),
         ("replay CASE --attempts 2", "--attempts is for real processes"),
         ("replay CASE --system etcd --backend simulated", "add --backend live"),
         ("replay gone.json", "gone.json: No such file"),
