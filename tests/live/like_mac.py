@@ -113,6 +113,7 @@ if __name__ == "sitecustomize":
     for module, names in MISSING.items():
         for name in names.split():
             vars(module).pop(name, None)
+    vars(os).update(process_cpu_count=os.cpu_count)  # On Linux, this function of Python 3.13 calls sched_getaffinity.
     vars(platform).update(system=lambda: "Darwin", machine=lambda: "arm64")
     vars(tempfile).update(_O_TMPFILE_WORKS=False)
     vars(psutil).update(net_connections=deny)  # Only root may list the sockets of all processes.
