@@ -97,7 +97,7 @@ class Noise(NamedTuple):
     is_shared: bool = False
     """Whether the fixture is `shared_cluster`."""
     diagnose: bool = False
-    """As --cluster-diagnose.
+    """Whether to continue after a failure, as with --cluster-diagnose.
 
     Its further steps against a stall take five times as long.
     """

@@ -1,4 +1,4 @@
-"""Helpers that tell from statuses, file syscalls and responses whether a round has reached the state it aims at.
+"""Helpers that infer from statuses, file syscalls and responses whether a round has reached the state it aims at.
 
 A fact that the system does not report, such as the term, counts as not observed.
 """

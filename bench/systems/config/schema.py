@@ -159,7 +159,7 @@ class NodeAction(_Table, frozen=True, kw_only=True):
 
     @property
     def sources(self) -> int:
-        """How many ways to run the action are set, of `path`, `command` and `client`. More than one is an error."""
+        """The number of fields that are set among `path`, `command` and `client`. More than one is an error."""
         return len([source for source in (self.path, self.command, self.client) if source])
 
 

@@ -78,7 +78,7 @@ def _check_order(evidence: Evidence) -> CheckResult:
 
 
 def calls_of(operations: Iterable[Operation], duplicated: Callable[[Operation], bool] | None = None) -> Iterator[Call]:
-    """Yield the operations as the linearizability checker's calls. `duplicated` tells which may have arrived twice.
+    """Yield the operations as the linearizability checker's calls. `duplicated` marks which may have arrived twice.
 
     A store may acknowledge the deletion of an absent key with the log index of the write before it. A deletion
     therefore keeps its index (`Call.version`) only if no other call has the same one.
