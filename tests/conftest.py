@@ -20,7 +20,7 @@ from bench.systems import forkserver
 from faults.errors import UserError
 from faults.host import host
 from faults.install.download import find_server
-from tests import budget, skips
+from tests import skips
 
 MAX_WORKERS = 8
 TIMEOUT_S = 120
@@ -46,9 +46,6 @@ def pytest_configure(config: pytest.Config) -> None:
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
     sys.dont_write_bytecode = False
     gc.set_threshold(50_000)  # As in the fuzzer: simulations allocate much and leave few cycles.
-    # Any part of the default suite must fit its budget too.
-    is_default_suite = not any(map(config.getoption, ("long", "pyargs", "cluster_seeds")))
-    budget.enforce(config, budget.LIMITS if is_default_suite else {})
 
 
 @pytest.hookimpl(optionalhook=True)

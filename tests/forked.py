@@ -26,9 +26,6 @@ from functools import cache
 from multiprocessing.connection import Connection, Pipe
 from pathlib import Path
 
-from tests import budget
-from tests.budget import sitecustomize
-
 ROOT = Path(__file__).parents[1]
 _ORIGINAL_ENVIRONMENT = dict(os.environ)
 
@@ -72,8 +69,9 @@ def started(
 ) -> Iterator[Process]:
     """Start a command as `run_python` does, without waiting for it. Kill it if it outlasts the block."""
     words = [str(argument) for argument in arguments]
-    environment = budget.counted(os.environ if env is None else env)
-    environment["PYTHONPATH"] += f"{os.pathsep}{ROOT}"
+    environment = dict(os.environ if env is None else env)
+    folders = [environment.get("PYTHONPATH"), str(ROOT)]
+    environment["PYTHONPATH"] = os.pathsep.join(filter(None, folders))
     with ExitStack() as exits:
         streams = Path(exits.enter_context(tempfile.TemporaryDirectory()))
         (streams / "stdin").write_text(input)
@@ -129,7 +127,7 @@ class Process:
 
 def _site_folder(environment: Mapping[str, str]) -> str | None:
     """Return the folder on PYTHONPATH with a sitecustomize.py. That must run before the server's imports."""
-    folders = [folder for folder in environment["PYTHONPATH"].split(os.pathsep) if folder != sitecustomize.FOLDER]
+    folders = environment["PYTHONPATH"].split(os.pathsep)
     return next((folder for folder in folders if Path(folder, "sitecustomize.py").exists()), None)
 
 

@@ -50,7 +50,7 @@ def test_a_forked_command_ends_with_its_block() -> None:
     assert not psutil.pid_exists(process.pid)
 
 
-def test_the_counters_hide_no_sitecustomize_from_a_forked_command(tmp_path: Path) -> None:
+def test_a_forked_command_loads_the_sitecustomize_on_its_path(tmp_path: Path) -> None:
     (tmp_path / "sitecustomize.py").write_text("import sys; sys.is_customized = True")
     done = forked.run_python("-c", "import sys; sys.is_customized", env={"PYTHONPATH": str(tmp_path)})
     assert done.returncode == 0, done.stderr
