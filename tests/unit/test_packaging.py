@@ -92,11 +92,9 @@ def test_the_development_tools_are_pinned_with_the_same_runtime() -> None:
     assert names_of(pins) >= names_of(group("dev"))
 
 
-@pytest.mark.parametrize("file", ["requirements.txt", "requirements-dev.txt"])
-def test_pip_refuses_an_old_python_before_any_package(file: str) -> None:
-    guard = (ROOT / file).read_text().splitlines()[0]
-    oldest = PYPROJECT["project"]["requires-python"].removeprefix(">=")
-    assert guard.endswith(f'Python%20{oldest}%20or%20newer ; python_version < "{oldest}"')
+@pytest.mark.parametrize("file", ["requirements.txt", "requirements-dev.txt", "requirements-docs.txt"])
+def test_a_requirements_file_has_only_pins_that_any_installer_reads(file: str) -> None:
+    assert [pin for pin in pins_in(file) if not re.fullmatch(r"[\w.-]+==[\w.]+", pin)] == []
 
 
 def test_the_generator_of_the_site_is_pinned_apart() -> None:
