@@ -3,16 +3,12 @@
 from __future__ import annotations
 
 import ast
-import importlib
-import inspect
 from collections.abc import Iterator
 from pathlib import Path
 
 import grimp
 import networkx
 import pytest
-
-from bench.cluster.cluster import Cluster
 
 ROOT = Path(__file__).parents[2]
 UNIT_TESTS = Path(__file__).parent
@@ -66,19 +62,6 @@ def test_imports_have_no_cycle_even_for_type_checking() -> None:
     assert cycles == []
 
 
-def test_only_the_cluster_has_over_30_public_methods() -> None:
-    def public_methods(kind: type) -> set[str]:
-        members = (item for base in kind.__mro__ if base.__module__.startswith(PACKAGES) for item in vars(base).items())
-        methods = (name for name, member in members if inspect.isroutine(member) or isinstance(member, property))
-        return {name for name in methods if not name.startswith("_")}
-
-    modules = map(importlib.import_module, grimp.build_graph("bench", cache_dir=None).modules - {"bench.__main__"})
-    kinds = {kind for module in modules for _, kind in inspect.getmembers(module, inspect.isclass)}
-    large = {kind for kind in kinds if kind.__module__.startswith("bench") and len(public_methods(kind)) > 30}
-    assert Cluster in large
-    assert [kind for kind in large if not issubclass(kind, Cluster)] == []
-
-
 def folders_with_tests() -> set[Path]:
     return {file.parent.relative_to(UNIT_TESTS) for file in UNIT_TESTS.glob("*/**/test_*.py")}
 
@@ -91,24 +74,3 @@ def test_each_top_level_package_has_a_folder_of_unit_tests() -> None:
     packages = {file.parent.relative_to(ROOT) for name in PACKAGES for file in (ROOT / name).glob("*/__init__.py")}
     tested = {parent for folder in folders_with_tests() for parent in (folder, *folder.parents)}
     assert packages - tested == set()
-
-
-def variables(file: Path) -> Iterator[tuple[str | None, int]]:
-    """Yield the name and the line of each use of a variable or a parameter."""
-    for node in ast.walk(ast.parse(file.read_text())):
-        if isinstance(node, ast.Name):
-            yield node.id, node.lineno
-        elif isinstance(node, ast.arg):
-            yield node.arg, node.lineno
-        elif isinstance(node, ast.ExceptHandler | ast.MatchAs | ast.MatchStar):
-            yield node.name, node.lineno
-
-
-def test_no_variable_is_called_it() -> None:
-    places = []
-    for package in (*PACKAGES, "tools"):
-        for file in sorted((ROOT / package).rglob("*.py")):
-            lines = {line for name, line in variables(file) if name == "it"}
-            places += [f"{file.relative_to(ROOT)}:{line}" for line in sorted(lines)]
-    if places:
-        pytest.fail("\n".join(["name the variable `it` after its thing:", *places]), pytrace=False)
