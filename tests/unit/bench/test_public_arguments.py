@@ -23,7 +23,6 @@ from bench.workloads.key_value.requests import Item
 from faults.errors import UserError
 from faults.kinds import NodeFault
 from tests.plans import plan
-from tests.unit.tables import naming
 
 WITH_METHODS = (api.Cluster, Network, Client, api.RoundContext, Load)
 NOT_CONSTRUCTED = (
@@ -164,42 +163,36 @@ def other_spellings(value: object) -> list[object]:
     return []
 
 
-@pytest.fixture(scope="module")
-def exact_values() -> dict[str, object]:
-    """A value of the annotated type for each case."""
-    cluster = SimulatedCluster(plan(3))
-    links = {case: EXAMPLES_BY_NAME["links"] for case in PARAMETERS if case.endswith(":links")}
-    return {case: example(annotation, cluster) for case, annotation in PARAMETERS.items()} | links
+def exact_value(case: str) -> object:
+    if case.endswith(":links"):
+        return EXAMPLES_BY_NAME["links"]
+    return example(PARAMETERS[case], SimulatedCluster(plan(3)))
 
 
 ON_A_CLUSTER = [case for case in PARAMETERS if not case.startswith(("RoundContext.", "Load."))]
 
 
-def test_a_value_of_another_type_is_refused_by_name() -> None:
-    cluster = SimulatedCluster(plan(3))
-    for case in PARAMETERS:
-        _, parameter = case.split(":")
-        with naming(case), pytest.raises(UserError, match=f"invalid {parameter} for .*; expected"):
-            call(case, object(), cluster)
+@pytest.mark.parametrize("case", PARAMETERS)
+def test_a_value_of_another_type_is_refused_by_name(case: str) -> None:
+    _, parameter = case.split(":")
+    with pytest.raises(UserError, match=f"invalid {parameter} for .*; expected"):
+        call(case, object(), SimulatedCluster(plan(3)))
 
 
-def test_another_spelling_has_the_same_effect(exact_values: dict[str, object]) -> None:
-    cases = [case for case in ON_A_CLUSTER if other_spellings(exact_values[case])]
-    assert cases
-    for case in cases:
-        with naming(case):
-            expected = effect(case, exact_values[case])
-            assert 'UserError("invalid' not in expected
-            for spelling in other_spellings(exact_values[case]):
-                assert effect(case, spelling) == expected, spelling
+@pytest.mark.parametrize("case", [case for case in ON_A_CLUSTER if other_spellings(exact_value(case))])
+def test_another_spelling_has_the_same_effect(case: str) -> None:
+    value = exact_value(case)
+    expected = effect(case, value)
+    assert 'UserError("invalid' not in expected
+    for spelling in other_spellings(value):
+        assert effect(case, spelling) == expected
 
 
-def test_a_misspelt_word_is_refused_with_the_right_ones(exact_values: dict[str, object]) -> None:
-    words = {case: str(value) for case, value in exact_values.items() if isinstance(value, Enum)}
-    assert words
-    for case, word in words.items():
-        with naming(case), pytest.raises(UserError, match=f"expected one of .*'{word}'"):
-            call(case, word[:-1], SimulatedCluster(plan(3)))
+@pytest.mark.parametrize("case", [case for case in PARAMETERS if isinstance(exact_value(case), Enum)])
+def test_a_misspelt_word_is_refused_with_the_right_ones(case: str) -> None:
+    word = str(exact_value(case))
+    with pytest.raises(UserError, match=f"expected one of .*'{word}'"):
+        call(case, word[:-1], SimulatedCluster(plan(3)))
 
 
 def takes_a_node(case: str) -> bool:
@@ -208,12 +201,9 @@ def takes_a_node(case: str) -> bool:
     return first in ("self", "cluster") and parameter in NODE_PARAMETERS
 
 
-def test_a_misspelt_node_is_refused() -> None:
-    for case in filter(takes_a_node, ON_A_CLUSTER):
-        with naming(case):
-            assert effect(case, "leeder").startswith(
-                ("(UnknownNodeError('there is no node leeder", "(UnsupportedError")
-            )
+@pytest.mark.parametrize("case", [case for case in ON_A_CLUSTER if takes_a_node(case)])
+def test_a_misspelt_node_is_refused(case: str) -> None:
+    assert effect(case, "leeder").startswith(("(UnknownNodeError('there is no node leeder", "(UnsupportedError"))
 
 
 @pytest.mark.parametrize(

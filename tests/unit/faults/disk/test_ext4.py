@@ -4,19 +4,19 @@ import itertools
 import re
 from pathlib import Path
 
+import pytest
+
 from tests.unit.faults.disk.ext4 import TABLE, model_states
-from tests.unit.tables import naming
 
 ROWS = [line.split(" -> ") for line in TABLE.read_text().splitlines()]
 
 
-def test_the_greatest_loss_is_that_of_the_kernel(tmp_path: Path) -> None:
-    for calls, state in ROWS:
-        with naming(calls, state):
-            greatest = next(states := model_states(calls, tmp_path))
-            if greatest != state:  # The zeros of a lost append come only by chance.
-                assert re.sub(r"_+\b", "", greatest) == re.sub(r"_+\b", "", state)
-                assert state in states
+@pytest.mark.parametrize(("calls", "state"), ROWS, ids=range(1, len(ROWS) + 1))
+def test_the_greatest_loss_is_that_of_the_kernel(calls: str, state: str, tmp_path: Path) -> None:
+    greatest = next(states := model_states(calls, tmp_path))
+    if greatest != state:  # The zeros of a lost append come only by chance.
+        assert re.sub(r"_+\b", "", greatest) == re.sub(r"_+\b", "", state)
+        assert state in states
 
 
 def test_a_commit_by_chance_keeps_the_changes_in_order(tmp_path: Path) -> None:

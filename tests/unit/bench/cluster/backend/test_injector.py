@@ -37,7 +37,6 @@ from faults.kinds.mechanisms import Hits
 from faults.links import CLIENT, UP, Link, LinkState, Mode
 from tests.plans import plan
 from tests.unit.bench.cases import assert_recovered, run_with_recovery
-from tests.unit.tables import naming
 from tools.fuzz_node.invariants import Invariants
 
 LINK, BACK = Link("n1", "n2"), Link("n2", "n1")
@@ -82,21 +81,20 @@ def overlapping(kinds: Iterable[str]) -> list[tuple[str, str, str]]:
     return list(itertools.product(kinds, kinds, ENDS_FIRST))
 
 
-def test_link_faults_end_independently() -> None:
-    for first, second, over in overlapping(ON_LINKS):
-        with naming(first, second, over):
-            wire = Wire()
-            blocks = []
-            for kind, combined in ((first, ON_LINKS[first][1]), (second, ON_LINKS[first][1] + ON_LINKS[second][1])):
-                blocks.append(ExitStack())
-                blocks[-1].enter_context(wire.cluster.inject(ON_LINKS[kind][0]))
-                assert wire.state() == combined
-            ended, left = (0, second) if over == "the first" else (1, first)
-            blocks[ended].close()
-            assert wire.state() == ON_LINKS[left][1]
-            blocks[1 - ended].close()
-            assert set(wire.network.state().values()) == {UP}
-            assert [record.number for record in select(wire.cluster.timeline, FaultEnded)] == [ended, 1 - ended]
+@pytest.mark.parametrize(("first", "second", "over"), overlapping(ON_LINKS))
+def test_link_faults_end_independently(first: str, second: str, over: str) -> None:
+    wire = Wire()
+    blocks = []
+    for kind, combined in ((first, ON_LINKS[first][1]), (second, ON_LINKS[first][1] + ON_LINKS[second][1])):
+        blocks.append(ExitStack())
+        blocks[-1].enter_context(wire.cluster.inject(ON_LINKS[kind][0]))
+        assert wire.state() == combined
+    ended, left = (0, second) if over == "the first" else (1, first)
+    blocks[ended].close()
+    assert wire.state() == ON_LINKS[left][1]
+    blocks[1 - ended].close()
+    assert set(wire.network.state().values()) == {UP}
+    assert [record.number for record in select(wire.cluster.timeline, FaultEnded)] == [ended, 1 - ended]
 
 
 def test_a_latency_that_ends_under_a_cut_leaves_the_cut() -> None:
