@@ -24,18 +24,29 @@ from tests import skips
 
 MAX_WORKERS = 8
 TIMEOUT_S = 120
-"""Not in tox.ini, where it would also limit the built-in scenarios and the findings on slow systems."""
+"""Not in pyproject.toml, where it would also limit the built-in scenarios and the findings on slow systems."""
 TESTS = Path(__file__).parent
 FIRST_NAMES = ("three_nodes", "kill_leader", "split_brain", "latency")
 FIRST_FILES = [TESTS / f"integration/test_{name}.py" for name in FIRST_NAMES]
 """The tests that the README presents. They run first."""
 
 
-def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
+def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--long", action="store_true", help="also run the tests marked `long`")
     parser.addoption("--regenerate", action="store_true", help="record golden transcripts and regression data again")
-    if not any(map(pluginmanager.has_plugin, ("xdist", "xdist.plugin"))):  # tox.ini passes these.
-        parser.addoption("--numprocesses", "--dist", dest="ignored", help="has no effect without pytest-xdist")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_cmdline_main(config: pytest.Config) -> Generator[None, object, object]:
+    """Default to ``-n auto --dist worksteal``. In `addopts`, these would make the examples need pytest-xdist too."""
+    has_xdist = hasattr(config.option, "numprocesses")
+    is_worker = hasattr(config, "workerinput")
+    if has_xdist and not is_worker:
+        if config.option.numprocesses is None and not config.getoption("cluster_keep"):
+            config.option.numprocesses = "auto"
+        if config.option.numprocesses and config.option.dist == "no":
+            config.option.dist = "worksteal"
+    return (yield)
 
 
 def pytest_configure(config: pytest.Config) -> None:

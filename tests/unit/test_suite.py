@@ -36,6 +36,20 @@ def test_the_suite_runs_without_xdist_and_summarizes_its_skips() -> None:
     assert done.stdout.count("apt install bindfs") == 1
 
 
+def test_an_example_needs_no_other_plugin() -> None:
+    arguments = ["--disable-plugin-autoload", "-p", "no:cacheprovider", "--collect-only", "examples/sentinel_failover"]
+    done = forked.run_python("-m", "pytest", *arguments, cwd=forked.ROOT)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.parametrize(("option", "is_parallel"), [("", True), ("-n0", False), ("--cluster-keep", False)])
+def test_the_suite_is_parallel_by_default(option: str, is_parallel: bool) -> None:
+    arguments = f"-v -p no:cacheprovider --maxprocesses=1 {option} tests/unit/test_suite.py -k missing_program"
+    done = forked.run_python("-m", "pytest", *arguments.split(), cwd=forked.ROOT)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert ("WorkStealingScheduling" in done.stdout) is is_parallel
+
+
 def test_a_forked_command_has_its_own_folder_environment_streams_and_status(tmp_path: Path) -> None:
     code = "import os, sys; print(os.getcwd(), os.environ['COLOUR'], input(), sys.argv[1]); sys.exit('failed')"
     done = forked.run_python("-c", code, "argument", cwd=tmp_path, env={"COLOUR": "red"}, input="typed")
