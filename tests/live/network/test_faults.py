@@ -160,6 +160,18 @@ def test_blackhole_drops_packets_and_tcp_retransmits_them_after_healing(proxy: E
         assert echoes(connection)
 
 
+def test_one_way_blackhole_lets_the_returning_packets_pass(toxiproxy: Path, tmp_path: Path, ports: Ports) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.settimeout(5)
+        b_to_a = Route(LINK.reverse, ports.first_free(BASE + 50), Address(*listener.getsockname()))
+        proxy = EchoProxy(toxiproxy, tmp_path, ports, b_to_a)
+        with contextlib.closing(proxy), socket.create_connection(b_to_a.listen, timeout=5) as at_b:
+            at_a, _ = listener.accept()
+            with at_a, proxy.network.cutting([b_to_a.link], Mode.BLACKHOLE):
+                at_a.sendall(b"!")
+                assert at_b.recv(1) == b"!"
+
+
 def test_interrupted_cut_can_be_healed(proxy: EchoProxy, monkeypatch: pytest.MonkeyPatch) -> None:
     call_pipelined = proxy.server.call_pipelined
 

@@ -11,6 +11,7 @@ import pytest
 
 from bench.backends.simulated.backend import SimulatedCluster
 from bench.backends.simulated.observer import Observer
+from bench.checkers.certainty import is_certain
 from bench.checkers.liveness import healthy_majority_is_available, service_recovers
 from bench.checkers.majorities import majorities
 from bench.checkers.notes import with_notes
@@ -776,3 +777,16 @@ def test_the_deadline_for_a_write_begins_after_the_backoff_of_client_links(serve
     cut = active(Cut(links=tuple(Link(CLIENT, node) for node in THREE)), 1.0, 9.0)
     lost = [operation(at_s, PUT, node=node) for at_s in range(2, served_s) for node in THREE]
     assert check(*lost, operation(served_s, PUT, OK), timeline=[LIVE, *cut], traces=LED).verdict is verdict
+
+
+# Early verdicts
+
+
+@pytest.mark.parametrize(("completed_s", "expected"), [(END_S, True), (math.inf, False)], ids=["failed", "pending"])
+def test_outage_is_not_certain_while_a_pending_request_can_refute_it(completed_s: float, expected: bool) -> None:
+    before_deadline = [operation(at_s, PUT) for at_s in range(19, 29)]
+    after_deadline = [Operation(0, node, PUT, LOST, END_S - 0.1, completed_s) for node in THREE]
+    evidence = evidence_of(LED, history=(*before_deadline, *after_deadline))
+    outage = availability(evidence)
+    assert outage.verdict is Verdict.OUTAGE
+    assert is_certain(outage, evidence) is expected

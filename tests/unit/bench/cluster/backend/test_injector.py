@@ -16,7 +16,7 @@ from bench.core.case import Case, NodeSettings, Settings
 from bench.core.errors import NoSuchNodeError
 from bench.core.operations import Leave
 from bench.core.schedule import AnyAction, Clients, Schedule
-from bench.core.timeline import FaultEnded, select
+from bench.core.timeline import FaultBegan, FaultEnded, select
 from faults import cuts
 from faults.errors import UserError
 from faults.kinds import (
@@ -386,6 +386,14 @@ def test_scheduled_link_faults_end_independently(first: str, second: str, over: 
 def cluster() -> Iterator[SimulatedCluster]:
     with SimulatedCluster(plan(3, seed=1)) as started:
         yield started
+
+
+def test_heal_restarts_a_node_only_after_its_other_faults_have_ended(cluster: SimulatedCluster) -> None:
+    cluster.kill("n3")
+    cluster.network.isolate("n3")
+    cluster.heal()
+    faults = {began.number: type(began.fault) for began in select(cluster.timeline, FaultBegan)}
+    assert [faults[ended.number] for ended in select(cluster.timeline, FaultEnded)] == [Cut, Kill]
 
 
 def test_two_followers_are_two_nodes(cluster: SimulatedCluster) -> None:
