@@ -1,6 +1,7 @@
 """The names that are the same in a checkout and in an installation.
 
 * `api`: everything that your tests import.
+* `round_helpers`: the steps that the built-in rounds share.
 * `scenarios`: the built-in tests, for ``pytest --pyargs raft_bench.scenarios``.
 * `pytest_plugin`: the fixtures. `__main__`: the commands.
 

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from bench.api import Cluster, Mode, cuts
+from raft_bench.api import Cluster, Mode, cuts
 
 WRITES = ("workload", "single_writes", "leader")
 MANY = 30

@@ -11,8 +11,8 @@ from bench import PROGRAM
 from bench.backends.live.capabilities import why_unsupported_here
 from bench.core.capabilities import NOT_LIVE
 from bench.core.timeline import RoundEnded
+from bench.scenarios.round_helpers import GETS_SNAPSHOT
 from bench.scenarios.rounds import ROUNDS, Round
-from bench.scenarios.rounds.observations import GETS_SNAPSHOT
 from bench.search.selection import faults_of
 from bench.systems.protocol import MissingCapability
 from bench.systems.spec import SystemSpec

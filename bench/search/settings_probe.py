@@ -5,8 +5,8 @@ from pathlib import Path
 from bench.api import Cluster, RoundContext, fault_round
 from bench.core.case import LoadSize, PlannedRound, Settings
 from bench.runs.runner import Run
+from bench.scenarios.round_helpers import fall_behind
 from bench.scenarios.rounds import ROUNDS
-from bench.scenarios.rounds.crash_points import fall_behind
 from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace
 from bench.search.changes import MIN_FAILOVERS, impossible

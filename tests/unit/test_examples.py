@@ -1,5 +1,6 @@
 """The system configs in examples/ load, and their versions are locked. .ci/examples builds the servers."""
 
+import re
 from xml.etree import ElementTree
 
 import pytest
@@ -32,3 +33,15 @@ def test_no_lock_file_of_npm_names_a_registry() -> None:
 def test_every_pom_names_the_version_of_its_plugin() -> None:
     for file in EXAMPLES.glob("*/pom.xml"):
         assert ElementTree.parse(file).findtext(".//{*}plugin/{*}version"), file
+
+
+@pytest.mark.parametrize(
+    "pattern",
+    ["examples/*/*.py", "docs/tutorials/*/*.py", "bench/scenarios/test_basics.py", "bench/systems/shipped/*/*.py"],
+)
+def test_a_file_for_copying_imports_nothing_that_only_a_checkout_has(pattern: str) -> None:
+    checkout_import = re.compile(r"^ *(from|import) (bench|faults|node|tests|tools)\b", re.MULTILINE)
+    documented_exceptions = ("etcd", "konsul-go")
+    files = [file for file in ROOT.glob(pattern) if file.parent.name not in documented_exceptions]
+    assert files
+    assert [file for file in files if checkout_import.search(file.read_text())] == []

@@ -1,7 +1,7 @@
 """The built-in rounds: short functions that drive a running cluster into states that have triggered published bugs.
 
-A round injects faults and waits for states, and the usual checks give the verdict (docs/guides/rounds.md). The rounds
-use only `bench.api`, so any of them can be copied into a file of your own.
+A round injects faults and waits for states, and the usual checks give the verdict (docs/guides/rounds.md). Each module
+except `random_faults` imports only from `raft_bench`, so a copy of it runs in your own project.
 """
 
 from bench.cluster.round_engine.fault_round import Round, gather

@@ -1,7 +1,18 @@
 """Rounds that test whether an acknowledged write was really committed, and took effect once."""
 
-from bench.api import Cluster, DiskLoss, FailedFsync, Kill, Link, PowerLoss, RoundContext, SlowDisk, cuts, fault_round
-from bench.scenarios.rounds.observations import open_writes, requests_to
+from raft_bench.api import (
+    Cluster,
+    DiskLoss,
+    FailedFsync,
+    Kill,
+    Link,
+    PowerLoss,
+    RoundContext,
+    SlowDisk,
+    cuts,
+    fault_round,
+)
+from raft_bench.round_helpers import open_writes, requests_to
 
 HARMS = {
     "cut": ["cut"],

@@ -1,6 +1,7 @@
 """Rounds for bugs in the use of TCP: a connect or a request without a timeout, and half-open connections."""
 
-from bench.api import Cluster, Cut, Mode, PowerLoss, Reset, RoundContext, Strand, cuts, fault_round
+from raft_bench.api import Cluster, Cut, Mode, PowerLoss, Reset, RoundContext, Strand, cuts, fault_round
+from raft_bench.round_helpers import wait_until_rejoined
 
 LONG_CUT_S = 6.0
 """Longer than the 5 s after which many systems abandon a connection and reconnect."""
@@ -97,22 +98,3 @@ def one_port_dies(cluster: Cluster, context: RoundContext) -> None:
             context.load.read_on(node)
             context.observe("the cluster serves while a port in use is cut")
         cluster.network.heal(only=Cut)
-
-
-def wait_until_rejoined(cluster: Cluster, context: RoundContext, node: str) -> None:
-    """Wait until `node` has caught up and serves writes or follows a leader, and record that the round saw this."""
-    all_serve = context.load.all_serve
-    has_written = cluster.writes_condition(1, on=node)
-    statuses = [status for status in cluster.statuses().values() if status]
-    newest_index = max((status.applied_index for status in statuses), default=0)
-
-    def takes_part() -> bool:
-        if all_serve and not has_written():
-            return False
-        status = cluster.status(node)
-        if status is None or status.applied_index < newest_index:
-            return False
-        return bool(status.leader) or all_serve or not cluster.supports("leader")
-
-    cluster.wait_until(takes_part, f"{node} takes part again")
-    context.observe("the node takes part again")

@@ -12,19 +12,18 @@ as tried once that majority has served reads.
 from collections.abc import Callable
 from fnmatch import fnmatchcase
 
-from bench.api import (
+from raft_bench.api import (
     Cluster,
     FileSyscall,
     FullDisk,
     Kill,
-    Mode,
     PowerLoss,
     Reset,
     RoundContext,
     WaitTimeoutError,
     fault_round,
 )
-from bench.scenarios.rounds.observations import COMPACTION_DELAY_S, GETS_SNAPSHOT, LaggingNode
+from raft_bench.round_helpers import GETS_SNAPSHOT, TWO_COMPACTIONS, LaggingNode, fall_behind
 
 FAULTS_AT_POINTS: dict[str, Callable[[str], Kill | PowerLoss | FullDisk]] = {
     "kill": Kill,
@@ -40,8 +39,6 @@ MAX_OTHER_CHANCE = 0.2
 """The highest probability of choosing any other syscall. Those are frequent and early, so it grows from 0."""
 IDLE_S = 0.4
 """A snapshot counts as installed once the node has made no file syscall other than syncs for this long."""
-TWO_COMPACTIONS = 2.2
-"""Enough writes for two compactions, wherever the last one was. The second removes the files of the first."""
 
 ChangeFiles = Callable[[Callable[[], bool]], None]
 """A function that makes a node change its files, and may return early once the given condition holds."""
@@ -239,26 +236,6 @@ def kill_all_while_compacting(cluster: Cluster, context: RoundContext) -> None:
     cluster.wait(context.rng.random() * context.election_s)
     context.hard_stop(cluster.nodes, restart=True)
     cluster.wait_for_writes()
-
-
-def fall_behind(cluster: Cluster, context: RoundContext, node: str, restart_chance: float = 0.25) -> LaggingNode:
-    """Cut `node` off until the others have compacted the entries that it lacks. The cut stays active.
-
-    With the probability `restart_chance`, the others then restart. The result detects whether `node` gets a snapshot.
-    """
-    others = cluster.others(node)
-    context.mode = Mode.REFUSE  # Held appends would make the snapshot needless.
-    context.partition(node)
-    cluster.wait_for_writes(1, on=others)
-    since_s = cluster.now_s
-    context.load.compact(TWO_COMPACTIONS, trailing=True)
-    cluster.wait(COMPACTION_DELAY_S)
-    if context.chance(restart_chance, "kill", "restart"):  # Some systems keep compacted entries in memory.
-        cluster.begin(Kill(tuple(others)))
-        cluster.start(others, wait=False)
-    lag = LaggingNode(cluster, context, node, since_s)
-    cluster.wait_for_writes()  # The log must not end at a snapshot, or the node's own could have the same index.
-    return lag
 
 
 def rejoin(cluster: Cluster, node: str, has_fired: Callable[[], bool]) -> None:

@@ -1,6 +1,6 @@
 """Rounds in which a disk tears a write, stalls, fills up, fails, or damages a file."""
 
-from bench.api import (
+from raft_bench.api import (
     Cluster,
     Damage,
     DamagedFile,

@@ -1,10 +1,7 @@
 """Rounds that disturb elections: lost votes, late messages, and leaders that are only partly cut off."""
 
-from collections.abc import Sequence
-
-from bench.api import (
+from raft_bench.api import (
     Cluster,
-    Cut,
     Delay,
     Mode,
     Pause,
@@ -16,18 +13,16 @@ from bench.api import (
     cuts,
     fault_round,
 )
-from bench.scenarios.rounds.observations import highest_term, requests_to, status_of, unrefused_requests
+from raft_bench.round_helpers import (
+    cut_at_vote,
+    highest_term,
+    requests_to,
+    status_of,
+    unrefused_requests,
+    wait_for_winner,
+)
 
 ELECTS = ("cut", "leader", "one_leader")
-
-
-def wait_for_winner(cluster: Cluster, context: RoundContext, among: Sequence[str]) -> str:
-    """Wait up to four usual failover times until one of `among` claims to lead, even before a commit, and return it."""
-
-    def find_winner() -> str | None:
-        return next((node for node in among if status_of(cluster, node).leader == node), None)
-
-    return cluster.wait_until(find_winner, "a node wins", 4 * context.election_s)
 
 
 def depose(cluster: Cluster, context: RoundContext, leader: str) -> None:
@@ -35,13 +30,6 @@ def depose(cluster: Cluster, context: RoundContext, leader: str) -> None:
     has_stepped_down = cluster.wait(2 * context.election_s, until=lambda: status_of(cluster, leader).leader != leader)
     if not has_stepped_down:
         context.hard_stop(leader, restart=True)
-
-
-def cut_at_vote(cluster: Cluster, candidates: list[str], voters: list[str]) -> None:
-    """Cut the links from `candidates` to `voters` once ``voters[0]`` fsyncs its vote, if syscalls can be watched."""
-    if cluster.supports("file_syscalls"):
-        vote = Trigger("sync", node=voters[0])
-        cluster.begin(Cut(sources=tuple(candidates), targets=tuple(voters), both_ways=False, on=vote))
 
 
 @fault_round(needs=[*ELECTS, "pause", "kill"], sources="raft-java#57, PySyncObj#84, CCF#8094", weight=3)

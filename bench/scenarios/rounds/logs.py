@@ -1,9 +1,7 @@
 """Rounds in which logs differ, and nodes must truncate them or catch up."""
 
-from bench.api import Cluster, Kill, Link, Mode, RoundContext, Sides, cuts, fault_round
-from bench.scenarios.rounds.crash_points import fall_behind
-from bench.scenarios.rounds.elections import cut_at_vote, wait_for_winner
-from bench.scenarios.rounds.observations import COMPACTION_DELAY_S, has_uncommitted
+from raft_bench.api import Cluster, Kill, Link, Mode, RoundContext, Sides, cuts, fault_round
+from raft_bench.round_helpers import COMPACTION_DELAY_S, cut_at_vote, fall_behind, has_uncommitted, wait_for_winner
 
 LARGE_VALUE = 9000
 """A value size in bytes. A few such values take noticeable time on a bandwidth-limited link."""

@@ -3,7 +3,7 @@
 import itertools
 from collections.abc import Callable
 
-from bench.api import (
+from raft_bench.api import (
     Cluster,
     DiskLoss,
     Join,
@@ -16,8 +16,7 @@ from bench.api import (
     Transfer,
     fault_round,
 )
-from bench.scenarios.rounds.connections import wait_until_rejoined
-from bench.scenarios.rounds.observations import COMPACTION_DELAY_S, unrefused_requests
+from raft_bench.round_helpers import COMPACTION_DELAY_S, unrefused_requests, wait_until_rejoined
 
 ADMIN_TIMEOUTS = 1.75
 """The wait for an admin request, in default timeouts. Admin requests have twice the liveness deadline of writes."""

@@ -3,7 +3,7 @@
 import contextlib
 from collections.abc import Collection
 
-from bench.api import (
+from raft_bench.api import (
     Bandwidth,
     ClockJump,
     Cluster,
@@ -16,7 +16,7 @@ from bench.api import (
     fault_round,
     peer_links,
 )
-from bench.scenarios.rounds.observations import reads_on, status_of
+from raft_bench.round_helpers import reads_on, status_of
 
 DAY_S = 86_400
 """A clock jump that exceeds most leases, sessions and expiry times."""

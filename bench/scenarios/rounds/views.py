@@ -1,6 +1,6 @@
 """Rounds whose faults last until the nodes drop each other as members. Their views must then converge again."""
 
-from bench.api import Cluster, Kill, Pause, RoundContext, fault_round
+from raft_bench.api import Cluster, Kill, Pause, RoundContext, fault_round
 
 FORGOTTEN_S = 35.0
 """Many systems keep contacting a peer for 30 s after they have dropped it from their list."""

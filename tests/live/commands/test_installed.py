@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -12,6 +13,7 @@ import pytest
 from bench.backends.live.waiting import wait_until
 from bench.runs.manifest import code_digest
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
+from bench.scenarios.rounds import ROUNDS
 from tests.docs import ROOT, write_files
 from tests.live.clusters import find_by_env
 from tools.wheel import write_package
@@ -54,6 +56,13 @@ for bug in THIRD_PARTY_BUGS.values():
     load = execute_file if bug.file.suffix == ".py" else case_file.load
     load(bug.file)
     print(bug.file)
+"""
+LOADS_ROUNDS = """
+from pathlib import Path
+from raft_bench.bench.runs import round_files
+for file in Path("rounds").glob("*.py"):
+    for name in round_files.load(file):
+        print(name)
 """
 OWN_MODULES = """
 import sys
@@ -101,6 +110,15 @@ def test_a_project_may_have_modules_named_like_the_packages_of_the_checkout(tmp_
     options = ("--disable-plugin-autoload", "-p", "raft_bench.pytest_plugin")
     done = run(tmp_path, tmp_path / "site", "-m", "pytest", *options, "test_it.py")
     assert "1 passed" in done.stdout, done.stdout + done.stderr
+
+
+def test_copies_of_the_built_in_rounds_load_in_a_project(tmp_path: Path) -> None:
+    write_package(tmp_path / "site")
+    internal = shutil.ignore_patterns("__*", "random_faults.py")
+    shutil.copytree(ROOT / "bench/scenarios/rounds", tmp_path / "rounds", ignore=internal)
+    done = run(tmp_path, tmp_path / "site", "-c", LOADS_ROUNDS)
+    expected = {name for name, declared in ROUNDS.items() if declared.family != "overlapping_faults"}
+    assert set(done.stdout.splitlines()) == expected, done.stderr
 
 
 @pytest.mark.long  # Downloads the build backend.

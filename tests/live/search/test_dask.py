@@ -133,7 +133,7 @@ def test_search_survives_a_lost_worker_and_skips_one_with_other_sources(
     python: Start, scheduler: str, tmp_path: Path
 ) -> None:
     other = tmp_path / "other"
-    for package in SOURCES:
+    for package in (*SOURCES, "raft_bench"):
         shutil.copytree(ROOT / package, other / package)
     (other / "node" / "added.py").touch()
     worker = f"{WORKER} {scheduler}"

@@ -50,11 +50,7 @@ def test_the_built_in_rounds_and_scenarios_use_only_the_api(file: Path) -> None:
     assert {node.attr for node in nodes if isinstance(node, ast.Attribute)} & INTERNAL_ATTRIBUTES == set()
     modules = {str(node.module) for node in nodes if isinstance(node, ast.ImportFrom)}
     ours = {module for module in modules if module.startswith(("bench", "faults"))}
-    others = {
-        module
-        for module in ours
-        if module != "bench.api" and not module.startswith(("bench.scenarios.rounds", test_basics.__name__))
-    }
+    others = ours - {"bench.api", test_basics.__name__}
     # That round builds a schedule, which is pure data.
     schedules = {"bench.core.operations", "bench.core.schedule", "faults"}
     assert others == (schedules if file.name == "random_faults.py" else set())

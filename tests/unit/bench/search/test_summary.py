@@ -20,8 +20,8 @@ from bench.core.coverage import Coverage, RoundResult
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import CheckResult, Verdict
 from bench.runs.runner import Run
+from bench.scenarios.round_helpers import GETS_SNAPSHOT
 from bench.scenarios.rounds import ROUNDS
-from bench.scenarios.rounds.observations import GETS_SNAPSHOT
 from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace

@@ -6,7 +6,7 @@ import pytest
 
 from bench.api import FileSyscall
 from bench.backends.live.log import reports_received_snapshot
-from bench.scenarios.rounds.observations import LaggingNode
+from bench.scenarios.round_helpers import LaggingNode
 
 
 @pytest.mark.parametrize(

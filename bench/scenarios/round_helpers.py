@@ -1,18 +1,32 @@
-"""Helpers that infer from statuses, file syscalls and responses whether a round has reached the state it aims at.
+"""Steps that several built-in rounds share, and observations of whether a round has met its precondition.
 
 A fact that the system does not report, such as the term, counts as not observed.
 """
 
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from pathlib import PurePath
 
-from bench.api import Access, Cluster, FileSyscall, NodeStatus, Operation, Outcome, RoundContext
+from bench.api import (
+    Access,
+    Cluster,
+    Cut,
+    FileSyscall,
+    Kill,
+    Mode,
+    NodeStatus,
+    Operation,
+    Outcome,
+    RoundContext,
+    Trigger,
+)
 
 SLOW_WRITE_S = 0.75
 """On a busy machine, a burst of writes can stay open for this long although the node is committing them."""
 COMPACTION_DELAY_S = 0.7
 """Many systems check only periodically whether a compaction is due."""
+TWO_COMPACTIONS = 2.2
+"""Enough writes for two compactions, wherever the last one was. The second removes the files of the first."""
 GETS_SNAPSHOT = "the lagging node gets a snapshot"
 INDEX_IN_NAME = re.compile(r"(?<![\da-z])0*([1-9a-f][\da-f]{2,4})(?![\da-z])")
 """A decimal or hexadecimal log index, or a high term. A counter of files is shorter, and a timestamp longer."""
@@ -105,3 +119,58 @@ class LaggingNode:
         paths = [PurePath(call.paths[-1].lower()) for call in calls if call.kind == "rename"]
         numbers = [INDEX_IN_NAME.findall(path.name) for path in paths if "snap" in str(path)]
         return [tuple(found) for found in numbers if found]
+
+
+def fall_behind(cluster: Cluster, context: RoundContext, node: str, restart_chance: float = 0.25) -> LaggingNode:
+    """Cut `node` off until the others have compacted the entries that it lacks. The cut stays active.
+
+    With the probability `restart_chance`, the others then restart. The result detects whether `node` gets a snapshot.
+    """
+    others = cluster.others(node)
+    context.mode = Mode.REFUSE  # Held appends would make the snapshot needless.
+    context.partition(node)
+    cluster.wait_for_writes(1, on=others)
+    since_s = cluster.now_s
+    context.load.compact(TWO_COMPACTIONS, trailing=True)
+    cluster.wait(COMPACTION_DELAY_S)
+    if context.chance(restart_chance, "kill", "restart"):  # Some systems keep compacted entries in memory.
+        cluster.begin(Kill(tuple(others)))
+        cluster.start(others, wait=False)
+    lag = LaggingNode(cluster, context, node, since_s)
+    cluster.wait_for_writes()  # The log must not end at a snapshot, or the node's own could have the same index.
+    return lag
+
+
+def wait_for_winner(cluster: Cluster, context: RoundContext, among: Sequence[str]) -> str:
+    """Wait up to four usual failover times until one of `among` claims to lead, even before a commit, and return it."""
+
+    def find_winner() -> str | None:
+        return next((node for node in among if status_of(cluster, node).leader == node), None)
+
+    return cluster.wait_until(find_winner, "a node wins", 4 * context.election_s)
+
+
+def cut_at_vote(cluster: Cluster, candidates: list[str], voters: list[str]) -> None:
+    """Cut the links from `candidates` to `voters` once ``voters[0]`` fsyncs its vote, if syscalls can be watched."""
+    if cluster.supports("file_syscalls"):
+        vote = Trigger("sync", node=voters[0])
+        cluster.begin(Cut(sources=tuple(candidates), targets=tuple(voters), both_ways=False, on=vote))
+
+
+def wait_until_rejoined(cluster: Cluster, context: RoundContext, node: str) -> None:
+    """Wait until `node` has caught up and serves writes or follows a leader, and record that the round saw this."""
+    all_serve = context.load.all_serve
+    has_written = cluster.writes_condition(1, on=node)
+    statuses = [status for status in cluster.statuses().values() if status]
+    newest_index = max((status.applied_index for status in statuses), default=0)
+
+    def takes_part() -> bool:
+        if all_serve and not has_written():
+            return False
+        status = cluster.status(node)
+        if status is None or status.applied_index < newest_index:
+            return False
+        return bool(status.leader) or all_serve or not cluster.supports("leader")
+
+    cluster.wait_until(takes_part, f"{node} takes part again")
+    context.observe("the node takes part again")
