@@ -30,7 +30,7 @@ from node.trace import Trace
 from node.transport import Transport
 from node.web.client_api import CLIENT_THREADS, client_app, metrics_app
 from node.web.http import allowed_hosts, bind
-from node.web.peer_api import peer_app
+from node.web.peer_api import PEER_THREADS, peer_app
 from node.web.serving import HttpServer
 
 OUT_OF_MEMORY = b"konsul: the node stops: it is out of memory\n"
@@ -132,9 +132,8 @@ def _run_member(config: Config, raft: RaftConfig, stop_signals: set[signal.Signa
     hosts = allowed_hosts(config, listeners)
     http_address = config.http_advertise or f"{config.host}:{listeners[1].getsockname()[1]}"
     driver, store = _create_driver(raft, storage, str(http_address))
-    # Requests from peers never wait, so they need no worker thread.
     servers = [
-        HttpServer(peer_app(driver, hosts=hosts), listeners[0], threads=0),
+        HttpServer(peer_app(driver, hosts=hosts), listeners[0], threads=PEER_THREADS),
         HttpServer(
             client_app(driver, store, partial(fetch_identity, dial=raft.dial), hosts=hosts),
             listeners[1],

@@ -22,7 +22,7 @@ from node.standalone import Standalone
 from node.status import Status
 from node.web import descriptions
 from node.web.endpoints import ENDPOINTS, Endpoint, is_local_read, reply_to
-from node.web.http import content_length, decode_body, new_app, response_of
+from node.web.http import decode_body, new_app, response_of
 from node.web.replies import NOT_CLUSTERED, ApiError, HttpRequest, Reply, check_identity, early_reply, must_identify
 
 MAX_BODY = 1024 * 1024
@@ -126,9 +126,9 @@ def _serve(
 
 def _parse_request(endpoint: Endpoint, name: str) -> HttpRequest:
     """Parse the current request. Raises ApiError for an invalid body."""
-    environ, body = request.environ, None
-    if endpoint.body is not None and (endpoint.needs_body or content_length(environ)):
-        body = decode_body(environ, endpoint.body.decode, at_most=MAX_BODY)
+    body = None
+    if endpoint.body is not None and (endpoint.needs_body or request.content_length):
+        body = decode_body(endpoint.body.decode, at_most=MAX_BODY)
     return HttpRequest(request.path, request.args, request.query_string.decode(), name, body)
 
 

@@ -9,14 +9,14 @@ from __future__ import annotations
 import errno
 import logging
 import socket
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any, TypeVar
+from collections.abc import Callable, Sequence
+from typing import TypeVar
 
 import msgspec
 import psutil
 from flask import Flask, Response, request
 from werkzeug.exceptions import HTTPException
-from werkzeug.routing import BaseConverter, Rule
+from werkzeug.routing import BaseConverter
 
 from node.config import Config, ConfigError, FirstFree
 from node.web.hosts import check_headers, normalize_hosts
@@ -29,21 +29,6 @@ MAX_PORT_ATTEMPTS = 100
 WILDCARDS = {"0.0.0.0", "::"}
 
 
-class _Rule(Rule):
-    def _compile_builder(self, append_unknown: bool = True) -> Callable[..., tuple[str, str]]:
-        """Generate the code behind `url_for` only if it is called. Doing so for all routes delays the node's start."""
-        compile_builder = super()._compile_builder
-        return lambda rule, /, **values: compile_builder(append_unknown)(rule, **values)
-
-
-class _App(Flask):
-    url_rule_class = _Rule
-
-    def ensure_sync(self, func: Callable[..., Any]) -> Callable[..., Any]:
-        """Skip Flask's coroutine check, which costs 5% of a request. No view is async."""
-        return func
-
-
 class _KeyConverter(BaseConverter):
     """A converter for the rest of a path. Unlike Werkzeug's `path`, it accepts a leading slash."""
 
@@ -53,7 +38,7 @@ class _KeyConverter(BaseConverter):
 
 def new_app(name: str, *, hosts: frozenset[str] = frozenset()) -> Flask:
     """Create a Flask application that returns errors as JSON and accepts only `hosts` and loopback names."""
-    app = _App(name, static_folder=None)
+    app = Flask(name, static_folder=None)
     # Otherwise a request for the key a//b is redirected to a/b.
     app.url_map.merge_slashes = False
     app.url_map.converters["key"] = _KeyConverter
@@ -62,34 +47,24 @@ def new_app(name: str, *, hosts: frozenset[str] = frozenset()) -> Flask:
     app.register_error_handler(Exception, _handle_unexpected_error)
 
     @app.before_request
-    def check_request() -> None:
-        check_host(request.environ, hosts)
+    def check_host() -> None:
+        refusal = check_headers(request.headers.get("Host"), request.headers.get("Origin"), hosts)
+        if refusal is not None:
+            raise ApiError(*refusal)
 
     return app
 
 
-def check_host(headers: Mapping[str, Any], hosts: frozenset[str]) -> None:
-    """Raise ApiError if the Host or Origin header is not allowed."""
-    refusal = check_headers(headers.get("HTTP_HOST"), headers.get("HTTP_ORIGIN"), hosts)
-    if refusal is not None:
-        raise ApiError(*refusal)
+def decode_body(decode: Callable[[bytes], T], *, at_most: int) -> T:
+    """Decode the request's body as JSON, ignoring Content-Type (`curl -d` declares a form). Raises ApiError 400 or 413.
 
-
-def content_length(environ: Mapping[str, Any]) -> int:
-    return int(environ.get("CONTENT_LENGTH") or 0)
-
-
-def decode_body(environ: Mapping[str, Any], decode: Callable[[bytes], T], *, at_most: int) -> T:
-    """Decode the body as JSON, ignoring Content-Type (`curl -d` declares a form). Raises ApiError 400 or 413.
-
-    `decode` must use a decoder created before any thread started (see `node.wire`). The body is read directly, because
-    Flask's accessors take a sixth of Flask's time per request.
+    `decode` must use a decoder created before any thread started (see `node.wire`).
     """
-    size = content_length(environ)
+    size = request.content_length or 0
     if size > at_most:
         raise ApiError(413, "too large", f"the body has {size} bytes; the limit is {at_most}")
     try:
-        return decode(environ["wsgi.input"].read(size))
+        return decode(request.get_data())
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise invalid_body(error) from error
 

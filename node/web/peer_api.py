@@ -3,14 +3,11 @@
 POST /raft/messages queues an `Envelope` for the driver and returns 202. Raft responses travel as separate messages on
 the reverse link. GET /raft/identity identifies this node to a leader that is about to add it.
 
-Messages bypass Flask, which takes longer per message than the core does and holds the GIL meanwhile. The delay would
-add up: a write takes two consecutive messages, and an election six.
+A peer's messages reach the driver in order: the peer uses one connection, and waitress serves a connection's requests
+one at a time. After a reconnect, new messages can overtake old ones, which Raft tolerates.
 """
 
 from __future__ import annotations
-
-from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
 from flask import Flask, Response
 
@@ -18,13 +15,11 @@ from node import wire
 from node.driver import Driver
 from node.identity import Identity
 from node.status import admits
-from node.web.http import check_host, decode_body, json_response, new_app, response_of
+from node.web.http import decode_body, json_response, new_app
 from node.web.replies import ApiError
 
-if TYPE_CHECKING:
-    from _typeshed.wsgi import StartResponse, WSGIApplication, WSGIEnvironment
-
-NO_BODY_HEADERS = [("Content-Length", "0")]
+PEER_THREADS = 2
+"""The threads that `peer_app` needs. Its requests never wait, so a few are enough for any number of peers."""
 
 
 def peer_app(driver: Driver, *, hosts: frozenset[str] = frozenset()) -> Flask:
@@ -35,28 +30,14 @@ def peer_app(driver: Driver, *, hosts: frozenset[str] = frozenset()) -> Flask:
         status = driver.status
         return json_response(Identity(status.node_id, status.cluster_id))
 
-    app.wsgi_app = _message_middleware(driver, hosts, app.wsgi_app)  # type: ignore[assignment, method-assign]
-    return app
-
-
-def _message_middleware(driver: Driver, hosts: frozenset[str], fallback: WSGIApplication) -> WSGIApplication:
-
-    def application(environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
-        if environ["PATH_INFO"] != wire.PATH:
-            return fallback(environ, start_response)
-        try:
-            check_host(environ, hosts)
-            if environ["REQUEST_METHOD"] != "POST":
-                raise ApiError(405, "method not allowed", f"{wire.PATH} takes messages by POST")
-            envelope = decode_body(environ, wire.decode, at_most=wire.MAX_BYTES)
-            _check_membership(driver, envelope)
-        except ApiError as error:
-            return response_of(error.reply)(environ, start_response)
+    @app.post(wire.PATH)
+    def messages() -> Response:
+        envelope = decode_body(wire.decode, at_most=wire.MAX_BYTES)
+        _check_membership(driver, envelope)
         driver.deliver(envelope)
-        start_response("202 Accepted", NO_BODY_HEADERS)
-        return []
+        return Response(b"", status=202)
 
-    return application
+    return app
 
 
 def _check_membership(driver: Driver, envelope: wire.Envelope) -> None:

@@ -28,12 +28,12 @@ HEAD = b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n"
 WRITES = CLIENT_THREADS + 10
 
 
-@pytest.fixture(params=[0, 4], ids=["in the event loop", "in threads"])
-def echo(request: pytest.FixtureRequest) -> Iterator[socket.socket]:
+@pytest.fixture
+def echo() -> Iterator[socket.socket]:
     """A connection to a server that returns each request's body."""
     app = Flask("echo")
     app.add_url_rule("/", view_func=lambda: flask.request.get_data(), methods=["POST"])
-    with serving(app, threads=request.param) as server, socket.create_connection(server.address, WAIT_S) as connection:
+    with serving(app, threads=4) as server, socket.create_connection(server.address, WAIT_S) as connection:
         yield connection
 
 
@@ -83,6 +83,18 @@ def test_stop_lets_running_request_finish(monkeypatch: pytest.MonkeyPatch) -> No
         assert read(connection, b"never").endswith(b"in time")
 
 
+def test_stop_closes_idle_connections() -> None:
+    app = Flask("hello")
+    app.add_url_rule("/", view_func=lambda: "hello", methods=["POST"])
+    with socket.socket() as connection:
+        connection.settimeout(WAIT_S)
+        with serving(app) as server:
+            connection.connect(server.address)
+            connection.sendall(HEAD % 0)
+            assert read(connection, b"hello").startswith(b"HTTP/1.1 200")
+        assert connection.recv(1) == b""
+
+
 class StalledBackend(Standalone):
     """A backend that completes no write until `resume`, like a leader without a majority."""
 
@@ -125,20 +137,6 @@ def test_stalled_writes_leave_threads_for_status_requests(server: HttpServer, ba
     assert health.status_code == 200
     assert rejected == {"busy"}
     assert len(backend.submitted) == MAX_PENDING
-
-
-def test_requests_queue_if_no_further_thread_can_start(
-    server: HttpServer, backend: StalledBackend, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
-    def refuse(*_: object) -> None:
-        raise RuntimeError("can't start new thread")
-
-    monkeypatch.setattr("waitress.task.ThreadedTaskDispatcher.start_new_thread", refuse)
-    with ThreadPoolExecutor(2) as clients:
-        outcomes = clients.map(write, [server] * 2)
-        wait_until(lambda: "can't start new thread" in caplog.text, "the server warns")
-        backend.resume()
-    assert list(outcomes) == ["ok", "ok"]
 
 
 def test_writes_queue_during_a_short_stall(
