@@ -30,7 +30,7 @@ from node.client_requests import ClientRequest, ClientResponse
 from node.disk.storage import Storage
 from node.errors import LeadershipLostError, StoppingError
 from node.meters import Meters
-from node.raft import Configuration, Effects, Role, Snapshot, Transition
+from node.raft import Configuration, Effects, Snapshot, Transition
 from node.raft.messages import AnyMessage
 from node.raft.transitions import RoleChanged, SnapshotInstalled
 from node.rounds import Bootstrap, ConnectionChanged, IncomingRequest, Item, PeerUnreachable, RoundOutput, Stop
@@ -44,13 +44,6 @@ log = logging.getLogger(__name__)
 
 ROWS_PER_ROUND = 500
 """Maximum number of log entries that compaction deletes in one round."""
-GROUP_COMMIT_S = 0.005
-"""A busy leader delays a round by this long, so that more writes share its fsync and its messages.
-
-PostgreSQL's `commit_delay` does the same. With 64 clients, it raises the throughput by a third.
-"""
-GROUP_COMMIT_ENTRIES = 8
-"""A leader counts as busy with this many uncommitted entries."""
 LOGGED: dict[type[Transition], Callable[[Any], str]] = {
     RoleChanged: lambda record: f"{record.role.value} in term {record.term}",
     SnapshotInstalled: lambda record: f"installed the leader's snapshot at {record.index}",
@@ -232,15 +225,7 @@ class Driver:
         """Wait for messages, requests or other input, at most until the server's next timer, and return them."""
         postponed, self._postponed = self._postponed, []
         self._round_items = postponed + self._drain(0.0 if self._compacting or postponed else self._until_due())
-        if self._should_await_more_requests():
-            time.sleep(GROUP_COMMIT_S)
-            self._round_items += self._drain(0.0)
         return [self._to_server_item(item) for item in self._round_items]
-
-    def _should_await_more_requests(self) -> bool:
-        uncommitted = self.status.last_index - self.status.commit_index
-        has_requests = any(isinstance(item, IncomingRequest) for item in self._round_items)
-        return self.status.role is Role.LEADER and has_requests and uncommitted >= GROUP_COMMIT_ENTRIES
 
     def _until_due(self) -> float | None:
         deadline_s = self._server.deadline

@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+import queue
 import random
 import sqlite3
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import Future
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 
 from node import wire
-from node.client_requests import Consistency, MakeSnapshot, Read, TransferLeadership, Write
+from node.client_requests import ClientResponse, Consistency, MakeSnapshot, Read, TransferLeadership, Write
 from node.disk.storage import Storage
 from node.driver import Driver
 from node.errors import LeadershipLostError, StoppingError
@@ -258,6 +260,27 @@ def test_writes_during_fsync_are_batched(start: Callable[..., Node]) -> None:
     for written in writes:
         written.result(WAIT_S)
     assert saves == [1, 50]
+
+
+def test_busy_leader_drops_no_request(start: Callable[..., Node], monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each fsync brings the next burst of writes, so requests arrive while many entries are uncommitted."""
+    node = start(with_peer=True)
+    bursts = [[f"k{burst}-{number}" for number in range(20)] for burst in range(5)]
+    keys = [key for burst in bursts for key in burst]
+    responses: queue.SimpleQueue[Future[ClientResponse]] = queue.SimpleQueue()
+    save = node.storage.save
+
+    def save_under_load(hard_state: HardState | None, entries: Sequence[Entry]) -> None:
+        if bursts:
+            for key in bursts.pop():
+                responses.put(node.driver.submit(write(SetKey(key, "x"))))
+        save(hard_state, entries)
+
+    monkeypatch.setattr(node.storage, "save", save_under_load)
+    node.put("first")
+    for _ in keys:
+        responses.get(timeout=WAIT_S).result(WAIT_S)
+    assert [key for key in keys if node.machine.store.get(key) is None] == []
 
 
 def test_leader_sends_heartbeats_during_slow_fsync(start: Callable[..., Node]) -> None:
