@@ -23,16 +23,16 @@ import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from node import wire
 from node.client_requests import ClientRequest, ClientResponse
 from node.disk.storage import Storage
 from node.errors import LeadershipLostError, StoppingError
 from node.meters import Meters
-from node.raft import Configuration, Effects, Snapshot, Transition
+from node.raft import Configuration, Effects, Snapshot
 from node.raft.messages import AnyMessage
-from node.raft.transitions import RoleChanged, SnapshotInstalled
+from node.raft.transitions import SnapshotInstalled
 from node.rounds import Bootstrap, ConnectionChanged, IncomingRequest, Item, PeerUnreachable, RoundOutput, Stop
 from node.server import Server
 from node.snapshots import SnapshotDraft, SnapshotWritten
@@ -44,10 +44,6 @@ log = logging.getLogger(__name__)
 
 ROWS_PER_ROUND = 500
 """Maximum number of log entries that compaction deletes in one round."""
-LOGGED: dict[type[Transition], Callable[[Any], str]] = {
-    RoleChanged: lambda record: f"{record.role.value} in term {record.term}",
-    SnapshotInstalled: lambda record: f"installed the leader's snapshot at {record.index}",
-}
 
 
 class _SnapshotResult(NamedTuple):
@@ -170,7 +166,7 @@ class Driver:
         output = self._server.saved(began_s, stored)
         if effects.committed:
             self.meters.apply_s.observe(time.monotonic() - began_s)
-        self._finish_round(output)
+        self._finish_round(effects, output)
 
     def _save(self, effects: Effects) -> Snapshot | None:
         if effects.snapshot is not None:
@@ -203,7 +199,7 @@ class Driver:
             if (address := self._server.peers.addresses.get(message.recipient)) is not None:
                 self._transport.send(message, address)
 
-    def _finish_round(self, output: RoundOutput) -> None:
+    def _finish_round(self, effects: Effects, output: RoundOutput) -> None:
         self._unsent_responses = output.responses
         self._publish(output)
         self._unsent_responses = ()
@@ -213,9 +209,9 @@ class Driver:
             self._snapshot_thread.start()
         self._compact(output.first_kept)
         for record in output.trace:
-            if (describe := LOGGED.get(type(record))) is not None:
-                log.info("%s", describe(record))
-        for line in output.log_lines:
+            if isinstance(record, SnapshotInstalled):
+                log.info("installed the leader's snapshot at %d", record.index)
+        for line in (*effects.log_lines, *output.log_lines):
             log.info("%s", line)
         for waited_s in output.commit_latencies_s:
             self.meters.commit_s.observe(waited_s)

@@ -227,8 +227,8 @@ class Raft(Following, Leading):
             self._unreachable.setdefault(peer, self._now)
         elif peer == self._contact:
             self._lost_contact_s = self._now
-            if self.role is Role.FOLLOWER and not self._suspects:
-                self._suspect()
+            if self.role is Role.FOLLOWER and self._suspicion is None:
+                self._suspect(f"the connection to the leader {peer} broke")
 
     def describe_snapshot(self) -> SnapshotMeta:
         """Return the metadata for a snapshot at `last_applied`."""
@@ -272,13 +272,13 @@ class Raft(Following, Leading):
         self._advance_clock(now)
         self._set_term(1)
         self._append(EntryKind.CONFIGURATION, configuration.encode())
-        self.campaign(now)
+        self.campaign(now, reason="bootstrapping a new cluster")
 
-    def campaign(self, now: float) -> None:
-        """Start an election now, if this node is eligible."""
+    def campaign(self, now: float, *, reason: str = "an election was requested") -> None:
+        """Start an election now, if this node is eligible. `reason` is logged."""
         self._advance_clock(now)
         if self.role is not LEADER and self._may_campaign():
-            self._become_pre_candidate()
+            self._become_pre_candidate(reason)
 
     def take_effects(self) -> Effects:
         """Return the effects accumulated since the last call. Only `messages_before_fsync` may precede the fsync."""
@@ -316,6 +316,7 @@ class Raft(Following, Leading):
             committed=committed,
             reads=tuple(pending.reads),
             transitions=tuple(pending.transitions),
+            log_lines=tuple(pending.log_lines),
             has_changes=True,
         )
 

@@ -39,6 +39,8 @@ class Effects(msgspec.Struct, frozen=True, kw_only=True):
     """Entries to apply, in order. Those beyond `FlowLimits.entries_applied_at_once` follow in the next step."""
     reads: tuple[ReadReady, ...] = ()
     transitions: tuple[Transition, ...] = ()
+    log_lines: tuple[str, ...] = ()
+    """A line for the operator about each change of role in `transitions`, with its cause."""
     has_changes: bool = False
     """Whether the step produced anything besides messages."""
 
@@ -71,6 +73,7 @@ class PendingEffects(msgspec.Struct):
     messages: list[AnyMessage] = msgspec.field(default_factory=list)
     reads: list[ReadReady] = msgspec.field(default_factory=list)
     transitions: list[Transition] = msgspec.field(default_factory=list)
+    log_lines: list[str] = msgspec.field(default_factory=list)
 
     @property
     def quiet(self) -> bool:

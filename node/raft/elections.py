@@ -31,6 +31,12 @@ from node.raft.transitions import (
     Voted,
 )
 
+STEP_DOWN_REASONS = {
+    Cause.LEASE_OVER: "the leader lease expired before a majority responded",
+    Cause.CUT_OFF: "the connections to a majority broke",
+    Cause.HANDED_OVER: "handing leadership over",
+}
+
 
 class Elections(Rules):
     """The base class of `Raft` that changes roles: it campaigns, votes and steps down."""
@@ -57,7 +63,7 @@ class Elections(Rules):
         self._next_heartbeat_s = NEVER
         self._commit_unsent_since_s = NEVER
         if self.role is not Role.FOLLOWER:
-            self._set_role(Role.FOLLOWER, ended)
+            self._set_role(Role.FOLLOWER, _reason_to_follow(ended, leader, by), ended)
             self._election_due_s = self._random_deadline(self.timing.heartbeat_timeout_s)
         if ended is not None:
             self._pending.reads += [ReadReady(read.ticket, None) for read in self._reads]
@@ -76,18 +82,19 @@ class Elections(Rules):
         cause = Cause.CUT_OFF if self._is_cut_off() else Cause.HANDED_OVER
         return RoleChanged(at_s=self._now, term=term, role=Role.FOLLOWER, cause=cause)
 
-    def _become_pre_candidate(self) -> None:
-        self._start_election(Role.PRE_CANDIDATE)
+    def _become_pre_candidate(self, reason: str) -> None:
+        self._start_election(Role.PRE_CANDIDATE, reason)
 
     def _become_candidate(self, *, by_transfer: bool = False) -> None:
         self._elected_by_transfer = by_transfer
         self._set_term(self.current_term + 1)
         self._vote_for(self.id)
-        self._start_election(Role.CANDIDATE)
+        reason = "the leader is handing over to this node" if by_transfer else f"pre-votes from {self._list_votes()}"
+        self._start_election(Role.CANDIDATE, reason)
 
-    def _start_election(self, role: Role) -> None:
+    def _start_election(self, role: Role, reason: str) -> None:
         self.leader = None
-        self._set_role(role)
+        self._set_role(role, reason)
         if role is Role.CANDIDATE or self._may_prefer(self.id):
             self._preferred = self.id, self._now
         self._election_due_s = self._random_deadline(self.timing.election_timeout_s)
@@ -96,7 +103,7 @@ class Elections(Rules):
         self._count_votes()
 
     def _become_leader(self) -> None:
-        self._set_role(LEADER)
+        self._set_role(LEADER, f"votes from {self._list_votes()}")
         self.leader = self.id
         self._progress = {}
         self._track_members()
@@ -113,10 +120,14 @@ class Elections(Rules):
         if message.term > self.current_term and self._may_adopt_term(message):
             self._become_follower(message.term, by=message.sender)
 
-    def _set_role(self, role: Role, change: RoleChanged | None = None) -> None:
+    def _set_role(self, role: Role, reason: str, change: RoleChanged | None = None) -> None:
         if role is not self.role:
             self.role = role
             self._pending.transitions.append(change or RoleChanged(at_s=self._now, term=self.current_term, role=role))
+            self._pending.log_lines.append(f"{role} in term {self.current_term}: {reason}")
+
+    def _list_votes(self) -> str:
+        return ", ".join(sorted(self._votes))
 
     def _set_term(self, term: int) -> None:
         assert term > self.current_term, f"the term goes from {self.current_term} to {term}: terms never go back"
@@ -145,7 +156,7 @@ class Elections(Rules):
             self._contact, self._lost_contact_s = leader, LONG_AGO
         recently_lost = self._now < self._lost_contact_s + self.timing.round_trip_s
         self._last_contact_s = self._now
-        self._suspects = False
+        self._suspicion = None
         self._election_due_s = self._now + (self.timing.turn_s if recently_lost else self.timing.heartbeat_timeout_s)
         self._refused.clear()
         self._note_lease(leader, self.current_term, self._now + CLOCK_RATIO * lease_s)
@@ -166,9 +177,9 @@ class Elections(Rules):
         """Drop leader leases from before `term`. Safe in a leadership transfer, as the old leader waited them out."""
         self._leases = {name: lease for name, lease in self._leases.items() if lease.term >= term}
 
-    def _suspect(self) -> None:
+    def _suspect(self, reason: str) -> None:
         """Assume that the leader failed: schedule our turn to campaign, and reconsider rejected vote requests."""
-        self._suspects = True
+        self._suspicion = reason
         self._election_due_s = self._now + self.timing.turn_s * self._campaign_position(self.id)
         refused, self._refused = self._refused, {}
         for request in sorted(refused.values(), key=self._rank):
@@ -193,13 +204,20 @@ class Elections(Rules):
     # Elections (§5.2, thesis 9.6)
 
     def _tick_election(self) -> None:
-        if self._now >= self._election_due_s and self.role is Role.FOLLOWER and not self._suspects:
-            self._suspect()
+        if self._now >= self._election_due_s and self.role is Role.FOLLOWER and self._suspicion is None:
+            self._suspect(f"election timeout, no heartbeat from the leader {self.leader}")
         if self._now >= self._election_due_s:
-            self._become_pre_candidate()
+            self._become_pre_candidate(self._reason_to_campaign())
         elif self._now >= self._next_heartbeat_s:
             self._ask_for_votes()
             self._count_votes()
+
+    def _reason_to_campaign(self) -> str:
+        if self.role is not Role.FOLLOWER:
+            return "election timeout, too few votes"
+        if self.leader is not None and self._suspicion is not None:
+            return self._suspicion
+        return "election timeout, no known leader"
 
     def _ask_for_votes(self) -> None:
         """Request the missing votes, and schedule a retry after one heartbeat interval (§5.1)."""
@@ -344,4 +362,11 @@ class Elections(Rules):
     def _on_stepped_down(self, message: SteppedDown) -> None:
         self._note_end_of_leases(message.sender, message.term + 1)
         if (message.sender, message.term) == (self._contact, self.current_term) and self.role is Role.FOLLOWER:
-            self._suspect()
+            self._suspect(f"the leader {message.sender} stepped down")
+
+
+def _reason_to_follow(step_down: RoleChanged | None, leader: str | None, by: str | None) -> str:
+    """Return why a leader or candidate becomes a follower. `by` is the sender of a higher term."""
+    if step_down is not None and step_down.cause in STEP_DOWN_REASONS:
+        return STEP_DOWN_REASONS[step_down.cause]
+    return f"{by} has a higher term" if leader is None else f"{leader} is the leader"

@@ -164,7 +164,7 @@ class Rules(State):
         """
         if self.role is Role.LEADER:
             return self._lease_holds()
-        return not self._suspects and self._now < self._last_contact_s + self.timing.heartbeat_timeout_s
+        return self._suspicion is None and self._now < self._last_contact_s + self.timing.heartbeat_timeout_s
 
     def _may_adopt_term(self, message: AnyMessage) -> bool:
         """Adopt a higher term (§5.1), but not from a candidate while a leader may be alive, nor ever from a pre-vote.

@@ -96,7 +96,7 @@ class State:
         "_refused",
         "_rng",
         "_serves_from_s",
-        "_suspects",
+        "_suspicion",
         "_transfer",
         "_unreachable",
         "_votes",
@@ -171,8 +171,8 @@ class State:
         """The presumed leader: the last one heard from, or the last candidate voted for."""
         self._last_contact_s = self._lost_contact_s = LONG_AGO
         """When `_contact` was last heard from, and when the connection to it last broke."""
-        self._suspects = False
-        """Whether the leader is suspected to have failed."""
+        self._suspicion: str | None = None
+        """The reason to suspect that the leader has failed, if any."""
         self._leases: dict[str | None, Lease] = {}
         """Leases by holder, granted by this server or reported by its voters."""
         self._elected_s = self._serves_from_s = LONG_AGO
