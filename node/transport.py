@@ -21,6 +21,9 @@ send a peer a message at once when a stable connection ends (as after a reset), 
 again. That message can be lost while healing is still in progress, so the end of the next connection is a hint too.
 Further short-lived connections, such as those to a dead node's proxy, give no hint, which prevents a loop.
 The heal of a blackhole ends no connection: an open one resumes at TCP's next retransmission.
+
+Logging. A peer is logged as unreachable when connecting fails, when a connection ends without any response, or after
+`SILENCE_S` without one. Its next response logs it as reachable again. Nothing is logged about a peer without traffic.
 """
 
 from __future__ import annotations
@@ -53,6 +56,8 @@ The number in flight then grows logarithmically with time, and latency grows by 
 """
 CONNECT_TIMEOUT_S = 1.0
 RESPONSE_TIMEOUT_S = 5.0
+SILENCE_S = 1.0
+"""A peer that sends no response for this long is logged as unreachable. Its connection stays open."""
 RETRY_S = 0.015
 IMMEDIATE_CLOSE_S = 0.1
 """A connection that ends this soon without a response indicates a dead peer, rather than a reset on the way."""
@@ -129,6 +134,28 @@ class Transport:
             self._senders.pop(key).close()
 
 
+class _ReachabilityLog:
+    """A log of one peer's outages, with one line when each begins and one when it ends. Thread-safe."""
+
+    def __init__(self, peer: str, address: str) -> None:
+        self._peer = peer
+        self._address = address
+        self._reachable = True
+        self._lock = threading.Lock()
+
+    def note_failure(self, reason: str) -> None:
+        with self._lock:
+            if self._reachable:
+                self._reachable = False
+                log.warning("%s is unreachable at %s: %s", self._peer, self._address, reason)
+
+    def note_response(self) -> None:
+        with self._lock:
+            if not self._reachable:
+                self._reachable = True
+                log.info("%s is reachable again", self._peer)
+
+
 class PeerSender:
     def __init__(
         self,
@@ -158,6 +185,7 @@ class PeerSender:
         self._target: Address | None = None
         """The address last dialled."""
         self._warned_no_route = False
+        self._reachability = _ReachabilityLog(peer, address)
         self._stable_after_s = stable_after_s
         self._limits = limits
         self._last_was_stable = False
@@ -172,6 +200,8 @@ class PeerSender:
 
     def offer(self, message: AnyMessage) -> None:
         connection = self._connection
+        if connection is not None and connection.is_silent():
+            self._reachability.note_failure(f"no response for {SILENCE_S:g} s")
         if connection is not None and connection.is_stuck():
             connection.close()
         self._last_queued_s = time.monotonic()
@@ -225,6 +255,7 @@ class PeerSender:
             if self._connection is None or self._connection.closed:
                 self._connection = self._connect()
         except ConnectionRefusedError:
+            self._reachability.note_failure("connection refused")
             self._count_sent(1)
             self._await_peer()
             return None
@@ -234,6 +265,7 @@ class PeerSender:
             return None
         except (OSError, RuntimeError) as error:
             # RuntimeError means that the thread limit is reached.
+            self._reachability.note_failure(f"cannot connect ({error})")
             log.debug("cannot connect to %s at %s: %s", self._peer, self._target, error)
             self._drop_queued()
             return None
@@ -258,8 +290,14 @@ class PeerSender:
 
     def _connect(self) -> _Connection:
         self._target = self._find()
-        limit = self._limits.unanswered_bytes
-        return _Connection(self._peer, self._address, self._target, max_in_flight_bytes=limit, ended=self._on_end)
+        return _Connection(
+            self._peer,
+            self._address,
+            self._target,
+            max_in_flight_bytes=self._limits.unanswered_bytes,
+            responded=self._reachability.note_response,
+            ended=self._on_end,
+        )
 
     def _count_sent(self, messages: int) -> None:
         assert self._target is not None
@@ -281,8 +319,10 @@ class PeerSender:
         self._drop_queued()
         if answered:
             self._lost_s = -math.inf
-        elif age_s < IMMEDIATE_CLOSE_S:
-            self._report_lost()
+        else:
+            self._reachability.note_failure("the connection closed without a response")
+            if age_s < IMMEDIATE_CLOSE_S:
+                self._report_lost()
         now = time.monotonic()
         may_hint = now - self._hinted_s >= self._stable_after_s
         previous_was_stable, self._last_was_stable = (
@@ -342,10 +382,12 @@ class _Connection:
         target: Address,
         *,
         max_in_flight_bytes: int,
+        responded: Callable[[], None],
         ended: CloseCallback,
     ) -> None:
         self._peer = peer
         self._max_in_flight_bytes = max_in_flight_bytes
+        self._responded = responded
         self._ended = ended
         self._head = f"POST {wire.PATH} HTTP/1.1\r\nHost: {address}\r\nContent-Type: application/json\r\n"
         self._in_flight: deque[tuple[float, int]] = deque()
@@ -354,6 +396,7 @@ class _Connection:
         self.closed = False
         self.used = False
         self._answered = False
+        self._last_response_s = -math.inf
         self._socket = socket.create_connection(target, timeout=CONNECT_TIMEOUT_S)
         self._socket.settimeout(None)
         self._opened_s = time.monotonic()
@@ -391,6 +434,14 @@ class _Connection:
         in_flight = tuple(self._in_flight)
         return not in_flight or size + sum(other for _, other in in_flight) <= self._max_in_flight_bytes
 
+    def is_silent(self) -> bool:
+        """Return whether a request has waited `SILENCE_S` with no response arriving. A slow link is not silent."""
+        in_flight = tuple(self._in_flight)
+        if self.closed or not in_flight:
+            return False
+        oldest_s, _ = in_flight[0]
+        return time.monotonic() - max(oldest_s, self._last_response_s) > SILENCE_S
+
     def is_stuck(self) -> bool:
         oldest = next(iter(tuple(self._in_flight)), None)
         return oldest is not None and time.monotonic() - oldest[0] > RESPONSE_TIMEOUT_S
@@ -413,6 +464,8 @@ class _Connection:
             with self._socket, self._socket.makefile("rb") as stream:
                 while self._read_response(stream):
                     self._answered = True
+                    self._last_response_s = time.monotonic()
+                    self._responded()
                     with self._changed:
                         self._in_flight.popleft()
                         self._changed.notify()

@@ -690,3 +690,68 @@ def test_rejection_is_logged_and_connection_reused(address: Address, make_peer: 
             spy.wait()
             peer.send()
             read_request(connection)
+
+
+# The log of outages
+
+
+def assert_one_outage_is_logged(peer: Peer, connection: socket.socket, caplog: pytest.LogCaptureFixture) -> None:
+    """Respond twice and close `connection`, then check that the log has one line for each end of the outage."""
+    with connection:
+        for _ in range(2):
+            peer.send()
+            read_request(connection)
+        connection.shutdown(socket.SHUT_WR)
+        while connection.recv(65536):  # The transport closes its end once it has read both responses.
+            pass
+    gone, back = [line for line in caplog.messages if "reachable" in line]
+    assert gone.startswith("n2 is unreachable")
+    assert back == "n2 is reachable again"
+
+
+def test_refusing_peer_is_logged_once(
+    address: Address, make_peer: MakePeer, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.transport.RETRY_WINDOW_S", WAIT_S)
+    caplog.set_level(logging.INFO)
+    peer = make_peer(address, stable_after_s=WAIT_S)
+    peer.send()
+    for _ in range(3):
+        peer.losses.get(timeout=WAIT_S)
+    with listening(address) as listener:
+        peer.wait_for_hint()
+        assert_one_outage_is_logged(peer, listener.accept()[0], caplog)
+
+
+def test_dead_peer_behind_a_proxy_is_logged_once(
+    address: Address, make_peer: MakePeer, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level(logging.INFO)
+    peer = make_peer(address, stable_after_s=0.0)
+    with listening(address) as listener:
+        for _ in range(3):
+            peer.send()
+            with listener.accept()[0] as connection:
+                read_request(connection, response=b"")
+            peer.wait_for_hint()
+        peer.send()
+        connection, _ = listener.accept()
+        read_request(connection)
+        assert_one_outage_is_logged(peer, connection, caplog)
+
+
+def test_silent_peer_is_logged_once(
+    address: Address, make_peer: MakePeer, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.transport.SILENCE_S", 0.0)
+    caplog.set_level(logging.INFO)
+    peer = make_peer(address, stable_after_s=WAIT_S)
+    with listening(address) as listener:
+        peer.send()
+        connection, _ = listener.accept()
+        read_request(connection, response=b"")
+        for _ in range(3):
+            peer.send()
+            read_request(connection, response=b"")
+        monkeypatch.setattr("node.transport.SILENCE_S", WAIT_S)
+        assert_one_outage_is_logged(peer, connection, caplog)
