@@ -56,6 +56,7 @@ def pytest_configure(config: pytest.Config) -> None:
     # Many CI images disable the bytecode cache. Each interpreter that a test starts would compile the bench again.
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
     sys.dont_write_bytecode = False
+    os.environ.pop("KONSUL_RAFT_LOG_LEVEL", None)  # Nodes inherit it, and tests read their logs.
     gc.set_threshold(50_000)  # As in the fuzzer: simulations allocate much and leave few cycles.
 
 

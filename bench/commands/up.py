@@ -139,6 +139,7 @@ def up_command(
     and `show last --as-test` writes your commands as a test.
 
     KONSUL_RAFT_HEARTBEAT_TIMEOUT and the node's other timeout variables override the profile.
+    KONSUL_RAFT_LOG_LEVEL sets the bundled node's log level.
     """
     system = _chosen_system(system, command)
     registry.check_free(name)
@@ -185,7 +186,8 @@ def _chosen_system(system: SystemSpec | None, command: str | None) -> SystemSpec
 def _prepare(system: SystemSpec) -> float:
     """Warn of ignored variables, install the programs that the cluster needs, and return the seconds that this took."""
     if ignored := ", ".join(ignored_variables(system.definition)):
-        click.echo(f"bench: warning: ignoring {ignored}: `up` takes only timeouts that the system uses", err=True)
+        reason = "`up` takes only timeouts that the system uses, and the bundled node's log level"
+        click.echo(f"bench: warning: ignoring {ignored}: {reason}", err=True)
     started_s = time.monotonic()
     fetch_programs(system)
     return time.monotonic() - started_s

@@ -5,6 +5,7 @@ import os
 import durationpy
 
 from bench.core.case import PROFILES, NodeSettings, Settings
+from bench.systems.bundled.konsul import LOG_LEVEL_VARIABLE, KonsulDefinition
 from bench.systems.protocol import SystemDefinition
 from faults.errors import UserError
 
@@ -35,6 +36,8 @@ def settings_from_environment(system: SystemDefinition, profile: str) -> Setting
 def ignored_variables(system: SystemDefinition) -> list[str]:
     """Return the KONSUL_RAFT_* variables that are set, and that `up` ignores."""
     given = {name for name, value in os.environ.items() if name.startswith("KONSUL_RAFT_") and value}
+    if isinstance(system, KonsulDefinition):
+        given.discard(LOG_LEVEL_VARIABLE)
     return sorted(given.difference(_applicable_variables(system)))
 
 

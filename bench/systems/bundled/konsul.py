@@ -1,6 +1,7 @@
 """The adapter that starts and queries the bundled node, the Raft key-value store in `node/`."""
 
 import logging
+import os
 from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -35,6 +36,8 @@ LIMITS = (
     "waiting_messages",
 )
 """Settings passed by name in KONSUL_RAFT_LIMITS."""
+LOG_LEVEL_VARIABLE = "KONSUL_RAFT_LOG_LEVEL"
+"""The only variable that the nodes inherit from the bench's environment."""
 
 
 class KonsulDefinition(SystemDefinition):
@@ -150,6 +153,8 @@ def environment(node: NodePlan, cluster: Plan, initial_members: Sequence[NodePla
         "KONSUL_RAFT_SNAPSHOT_THRESHOLD": str(settings.snapshot_threshold),
         "KONSUL_RAFT_TRAILING_LOGS": str(settings.trailing_logs),
     }
+    if log_level := os.environ.get(LOG_LEVEL_VARIABLE):
+        variables[LOG_LEVEL_VARIABLE] = log_level
     if cluster.seeded_bug is not None:
         variables["KONSUL_RAFT_SEEDED_BUG"] = cluster.seeded_bug
     if initial_members:

@@ -271,6 +271,15 @@ def test_an_invalid_timeout_is_refused_by_name(terminal: Terminal, value: str) -
     assert "KONSUL_RAFT_HEARTBEAT_TIMEOUT" in result.stderr
 
 
+def test_nodes_obey_the_log_level_variable(terminal: Terminal) -> None:
+    terminal.environment["KONSUL_RAFT_LOG_LEVEL"] = "warn"
+    up = terminal.up()
+    assert "ignoring" not in up.stderr()
+    terminal.run("kill", "n2")
+    wait_until(lambda: "n2 is unreachable" in terminal.run("logs").stdout, "a node warns")
+    assert "Leader in term" not in terminal.run("logs").stdout
+
+
 def test_missing_packages_error_points_to_the_venv() -> None:
     command = [sys.executable, "-S", "-m", "bench", "up", "3"]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=60, check=False)
