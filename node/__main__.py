@@ -58,7 +58,7 @@ def main(arguments: Sequence[str], environment: Mapping[str, str] = os.environ) 
         config = read_config(environment)
         return _run(config)
     except (ConfigError, StorageError) as error:
-        print(f"konsul: {error}", file=sys.stderr)
+        print(f"konsul: error: {error}", file=sys.stderr)
         return 2
 
 
@@ -153,13 +153,13 @@ def _run_member(config: Config, raft: RaftConfig, stop_signals: set[signal.Signa
     driver.start()
     _print_addresses(raft, servers)
     received = signal.Signals(signal.sigwait(stop_signals))
-    if not driver.failed:
+    if driver.error is None:
         print(f"konsul: received {received.name}, stopping", flush=True)
     driver.stop()
     for server in servers:
         server.stop()
-    if driver.failed:
-        _abort()
+    if driver.error is not None:
+        _abort(driver.error)
     storage.close()
     return 0
 
@@ -191,14 +191,17 @@ def _create_driver(raft: RaftConfig, storage: Storage, http_address: str) -> tup
     return driver, machine.store
 
 
-def _abort() -> NoReturn:
-    """Exit without closing the database.
+def _abort(error: Exception) -> NoReturn:
+    """Print the error, and exit without closing the database.
 
     Closing would checkpoint the journal, and after one failed fsync the next may succeed without writing anything.
     """
     logging.shutdown()
-    sys.stdout.flush()
-    os._exit(1)
+    try:
+        sys.stdout.flush()
+        print(f"konsul: {type(error).__name__}: {error}", file=sys.stderr, flush=True)
+    finally:  # The output may be on the disk that has failed.
+        os._exit(1)
 
 
 def _open_raft(core: type[Raft], config: RaftConfig, storage: Storage, machine: StateMachine) -> Raft:

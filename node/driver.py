@@ -90,7 +90,8 @@ class Driver:
         self._snapshot_thread: threading.Thread | None = None
         self._first_kept = 0
         self._compacting = False
-        self.failed = False
+        self.error: Exception | None = None
+        """The error that stopped the driver."""
         self.meters = Meters(server.status.node_id)
         self.meters.restores.inc(1 if server.status.snapshot_index else 0)
         self.status: Status = server.status
@@ -133,11 +134,11 @@ class Driver:
             self._round(())
             while self._running:
                 self._round(self._wait())
-        except Exception:
+        except Exception as error:
             # After any error (full disk, failed fsync, violated invariant) the disk may not match the core's state, and
             # continuing could acknowledge a lost write.
             log.critical("the node stops: its driver failed", exc_info=True)
-            self.failed = True
+            self.error = error
             self._on_failure()
         finally:
             self._running = False

@@ -141,7 +141,7 @@ class Elections(Rules):
             self._pending.hard_state = True
             self._pending.transitions.append(Voted(at_s=self._now, term=self.current_term, candidate=candidate))
         assert self.voted_for == candidate, (
-            f"a second vote in term {self.current_term}, for {candidate} after {self.voted_for}"
+            f"a second vote in term {self.current_term}, for {candidate} after {self.voted_for} (Raft §5.2)"
         )
 
     # Leases and failure detection

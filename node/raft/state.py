@@ -254,7 +254,7 @@ class State:
             self._on_membership()
 
     def _truncate_from(self, index: int) -> None:
-        assert index > self.commit_index, f"entry {index} is committed (up to {self.commit_index}) and stays"
+        assert index > self.commit_index, f"committed entry {index} would be deleted (Raft §5.3)"
         self.log.truncate_from(index)
         self._pending.mark_unsaved(index)
         if self._memberships.truncate_from(index):

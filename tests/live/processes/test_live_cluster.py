@@ -70,7 +70,7 @@ def test_start_failure_includes_the_node_output(tmp_path: Path, toxiproxy: Path)
         unopened(planned, tmp_path, toxiproxy) as cluster,
         pytest.raises(
             WaitTimeoutError,
-            match=r"n\d did not start; last output: konsul: KONSUL_RAFT_SEEDED_BUG is 'no_such_seeded_bug'",
+            match=r"n\d did not start; last output: konsul: error: KONSUL_RAFT_SEEDED_BUG is 'no_such_seeded_bug'",
         ),
     ):
         cluster.__enter__()

@@ -291,7 +291,7 @@ def test_invalid_snapshot_prevents_startup(
     storage.install(None, storage.write_snapshot(SnapshotMeta(1, 4, Configuration(), 0), [b"{}" + damage]), ())
     storage.close()
     assert wiring.run() == 2
-    assert "konsul: the snapshot at 1 in" in capsys.readouterr().err
+    assert "konsul: error: the snapshot at 1 in" in capsys.readouterr().err
     assert not [event for event in wiring.events if event.startswith(("serve", "start"))]
 
 

@@ -271,7 +271,7 @@ class Harness:
         self.record.published = lambda: self.driver.status.term
 
     def _on_failure(self) -> None:
-        self.record.note(f"failed: {self.driver.failed}")
+        self.record.note(f"failed: {self.driver.error is not None}")
         self.failed.set()
 
     def _connected(
@@ -487,7 +487,7 @@ def test_failed_round_has_no_output(make_harness: MakeHarness, where: str, error
     for late in [*pending, harness.driver.submit(READ)]:
         assert isinstance(late.exception(WAIT_S), StoppingError)
     assert harness.events_from(where)[1:] == [("failed: True", 0), ("give up", 0), ("close", 0)]
-    assert harness.driver.failed
+    assert harness.driver.error
     assert harness.driver.status.ended
 
 
@@ -515,7 +515,7 @@ def test_failure_after_response_does_not_respond_twice(make_harness: MakeHarness
     late = harness.driver.submit(READ)
     harness.record.release_all()
     assert isinstance(late.exception(WAIT_S), StoppingError)
-    assert harness.driver.failed
+    assert harness.driver.error
 
 
 def test_failure_is_published_before_pending_requests_fail(make_harness: MakeHarness) -> None:
@@ -540,7 +540,7 @@ def test_driver_runs_until_server_ends(make_harness: MakeHarness) -> None:
     assert harness.next_items() == (Stop(),)
     assert len(harness.network.sent) == 4
     assert [action for action, _ in harness.record.events[-3:]] == ["compact", "give up", "close"]
-    assert not harness.driver.failed
+    assert not harness.driver.error
     assert harness.driver.status.ended
 
 
@@ -599,7 +599,7 @@ def test_round_is_logged_and_measured(make_harness: MakeHarness, caplog: pytest.
 def test_error_response_raises_from_future(make_harness: MakeHarness) -> None:
     harness = make_harness(Round(), Round(error=LeadershipLostError())).start()
     assert isinstance(harness.driver.submit(READ).exception(WAIT_S), LeadershipLostError)
-    assert not harness.driver.failed
+    assert not harness.driver.error
 
 
 @pytest.mark.parametrize(("snapshot_index", "restored"), [(0, 0), (7, 1)])

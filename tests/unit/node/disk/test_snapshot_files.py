@@ -252,7 +252,7 @@ def test_a_snapshot_of_another_cluster_is_refused(tmp_path: Path) -> None:
         ("DELETE FROM entries WHERE idx = 41", "hole"),
         ("UPDATE base SET idx = 39", "hole"),
         ("UPDATE base SET term = 9", "never go back"),
-        ("UPDATE hard_state SET current_term = 0", "current term is 0"),
+        ("UPDATE hard_state SET current_term = 0", "persisted term is 0"),
     ],
 )
 def test_log_inconsistent_with_base_is_rejected(tmp_path: Path, statement: str, reason: str) -> None:

@@ -116,7 +116,7 @@ def test_damaged_file_error_names_file(tmp_path: Path, damage: Callable[[Path], 
     [
         ("DELETE FROM entries WHERE idx = 7", "hole"),
         ("UPDATE entries SET term = 2 WHERE idx = 7", "never go back"),
-        ("UPDATE hard_state SET current_term = 0", "current term is 0"),
+        ("UPDATE hard_state SET current_term = 0", "persisted term is 0"),
     ],
 )
 def test_inconsistent_log_is_rejected(tmp_path: Path, statement: str, reason: str) -> None:

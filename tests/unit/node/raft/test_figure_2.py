@@ -23,6 +23,25 @@ def commands(entries: list[Entry]) -> list[bytes]:
 # AppendEntries, receiver
 
 
+def test_entries_that_replace_unsaved_ones_are_persisted_from_the_first_conflict() -> None:
+    node = follower(term=2)
+    append(node, term=2, prev=(1, 1), terms=[2])
+    for sender, term, index in (("n2", 2, 3), ("n3", 3, 2)):  # Both arrive before the next fsync.
+        request = AppendEntries(
+            sender=sender,
+            recipient=node.id,
+            term=term,
+            prev_log_index=index - 1,
+            prev_log_term=node.log.term_at(index - 1),
+            entries=(Entry(index, term, EntryKind.NOOP, b""),),
+            leader_commit=0,
+            lease_s=0.5,
+            sent_at_s=NOW,
+        )
+        node.receive(request, NOW)
+    assert [(entry.index, entry.term) for entry in node.take_effects().entries] == [(2, 3)]
+
+
 def test_follower_rejects_stale_term() -> None:
     """Step 1."""
     node = follower(term=5)
