@@ -2,6 +2,7 @@
 
 * `api`: everything that your tests import.
 * `round_helpers`: the steps that the built-in rounds share.
+* `konsul`: the bundled node's endpoints and metrics, for tests of that node.
 * `scenarios`: the built-in tests, for ``pytest --pyargs raft_bench.scenarios``.
 * `pytest_plugin`: the fixtures. `__main__`: the commands.
 

@@ -4,11 +4,11 @@ import itertools
 from collections import Counter
 from collections.abc import Iterable, Iterator
 
-from bench.api import CheckResult, Evidence, Verdict
 from bench.checkers.traces.clocks import drift_bounded_until_s
 from bench.checkers.traces.leaderships import leaderships, passed_within_drift
 from bench.core.evidence import TraceRecord
 from faults.phrases import counted
+from raft_bench.api import CheckResult, Evidence, Verdict
 
 
 def leadership_transfer_is_prompt(evidence: Evidence) -> CheckResult:

@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 
-from bench.api import Access, Cluster
+from raft_bench.api import Access, Cluster, Mode, cuts
 from tests.integration.load import MODERATE
 from tests.integration.node_checks import leadership_transfer_is_prompt, no_disruptive_elections
 
@@ -20,7 +20,7 @@ def test_a_minority_elects_no_leader_and_does_not_disrupt_the_majority(cluster: 
     with cluster.network.partitioned(minority, majority), cluster.run_clients(nodes=majority, rate=MODERATE):
         cluster.wait_until(lambda: all(cluster.role(node) == "Candidate" for node in minority), "both campaign")
         cluster.wait_for_writes(50)
-        assert not any(map(cluster.leads, minority))
+        assert not any(map(cluster.leads, minority)), "a minority elected a leader"
 
     cluster.wait_until_converged()
 
@@ -36,6 +36,15 @@ def test_a_leader_whose_followers_are_down_steps_down(cluster: Cluster) -> None:
 
         cluster.start(followers)
         cluster.wait_for_writes(10)
+
+
+def test_a_leader_that_receives_no_responses_is_replaced(cluster: Cluster) -> None:
+    """Thesis 6.2. Its heartbeats would otherwise keep the followers from electing a leader that can commit."""
+    cluster.wait_until_converged()
+    leader = cluster.wait_for_leader()
+
+    with cluster.network.cutting(cuts.one_way(cluster.others(leader), [leader]), Mode.HOLD):
+        cluster.wait_for_leader(other_than=leader)
 
 
 @pytest.mark.cluster(nodes=5)

@@ -2,8 +2,8 @@
 
 import pytest
 
-from bench.api import Cluster
-from tests.integration.konsul import IS_LEADER, LEADER_CHANGES, get_json, metric, metric_sum, reported_leaders
+from raft_bench.api import Cluster
+from raft_bench.konsul import IS_LEADER, LEADER_CHANGES, get_json, metric, metric_sum, reported_leaders
 
 pytestmark = pytest.mark.cluster(nodes=3, profile="default")
 
@@ -41,7 +41,7 @@ def test_no_leader_is_elected_until_a_majority_runs_again(cluster: Cluster) -> N
 
     assert get_json(cluster, survivor, "/cluster/leader")["error"] == "no leader"
     assert metric_sum(cluster, IS_LEADER) == 0
-    assert not cluster.client(survivor).put("price", "12").ok
+    assert not cluster.client(survivor).put("price", "12").ok, "a node without a majority acknowledged a write"
 
     cluster.restart(follower)
 

@@ -2,9 +2,8 @@
 
 import pytest
 
-from bench.api import Cluster, peer_links
-from tests.integration.konsul import FREQUENT_CHANGES, IS_LEADER, LEADER_CHANGES, metric_sum
-from tests.integration.load import MODERATE
+from raft_bench.api import Cluster, Rate, peer_links
+from raft_bench.konsul import FREQUENT_CHANGES, IS_LEADER, LEADER_CHANGES, metric_sum
 
 
 @pytest.mark.parametrize(
@@ -20,11 +19,11 @@ def test_a_profile_keeps_a_stable_leader_on_the_network_that_it_is_for(cluster: 
     changes_before = metric_sum(cluster, LEADER_CHANGES)
 
     with cluster.network.delayed(peer_links(cluster.nodes), latency_ms=round_trip_ms // 2):
-        with cluster.run_clients(clients=1, rate=MODERATE):
+        with cluster.run_clients(clients=1, rate=Rate(retry_s=0.1)):
             cluster.wait_for_writes(15)  # One round trip each, so the lease must be renewed several times.
 
         cluster.wait_until(lambda: metric_sum(cluster, IS_LEADER) == 1, "one node leads")
-        assert metric_sum(cluster, LEADER_CHANGES) - changes_before <= FREQUENT_CHANGES
+        assert metric_sum(cluster, LEADER_CHANGES) - changes_before <= FREQUENT_CHANGES, "the leader is not stable"
 
 
 @pytest.mark.cluster(profile="low-latency")

@@ -2,8 +2,8 @@
 
 import pytest
 
-from bench.api import Cluster, Join, Leave
 from bench.core.workload import OpGenerator
+from raft_bench.api import Cluster, Join, Leave
 from tests.integration.load import MODERATE
 from tests.integration.node_checks import no_disruptive_elections
 

@@ -6,11 +6,11 @@ from functools import partial
 
 import pytest
 
-from bench.api import CLIENT, Cluster, Link, Mode, NodeSettings, Operation, Put, Settings
 from bench.cluster.client import Client
 from bench.core.workload import OpGenerator, retrying
 from bench.workloads.key_value.requests import Cas
-from tests.integration.konsul import snapshot_index
+from raft_bench.api import CLIENT, Cluster, Link, Mode, NodeSettings, Operation, Put, Settings
+from raft_bench.konsul import snapshot_index
 from tests.integration.load import MODERATE
 
 
@@ -27,25 +27,8 @@ def test_every_node_redirects_clients_to_the_current_leader(cluster: Cluster) ->
             cluster.wait_until(partial(is_written_via, node), f"a write is acknowledged via {node}")
 
     redirected = [op for op in cluster.history if op.response.redirect_to]
-    assert redirected
-    assert all(op.response.redirect_to in cluster.others(op.node) for op in redirected)
-
-
-def test_a_leader_that_was_replaced_while_paused_serves_no_stale_read(cluster: Cluster) -> None:
-    """Thesis 6.4."""
-    cluster.put("price", "10")
-    old_leader = cluster.wait_for_leader()
-    reader = cluster.client(old_leader)
-    reader.get("price", consistent=True)  # A leader must confirm its leadership again, even at the same commit index.
-
-    cluster.pause(old_leader)
-    cluster.put("price", "12", among=cluster.others(old_leader))
-    cluster.resume(old_leader)
-
-    read = reader.get("price", consistent=True)
-    assert not read.ok or read.value == "12"
-    cluster.wait_until_converged()
-    assert cluster.read_newest("price") == "12"
+    assert redirected, "no follower redirected a client"
+    assert all(op.response.redirect_to in cluster.others(op.node) for op in redirected), "a redirect is wrong"
 
 
 def test_a_compare_and_set_takes_effect_only_if_the_version_matches(cluster: Cluster) -> None:
@@ -59,7 +42,7 @@ def test_a_compare_and_set_takes_effect_only_if_the_version_matches(cluster: Clu
 
     created, duplicate, replaced, stale, read, deleted, recreated = complete_on_leader(cluster, requests)
 
-    assert all(write.ok for write in (created, replaced, deleted, recreated))
+    assert all(write.ok for write in (created, replaced, deleted, recreated)), "a matching version was refused"
     assert duplicate.reason == stale.reason == "cas mismatch"
     assert read.value == "c"
 
@@ -79,11 +62,11 @@ def test_a_batch_takes_effect_as_a_whole_or_not_at_all(cluster: Cluster) -> None
 
     created, refused, kept, replaced, stale, changed, deleted, gone = complete_on_leader(cluster, requests)
 
-    assert all(write.ok for write in (created, replaced, deleted))
+    assert all(write.ok for write in (created, replaced, deleted)), "a valid batch was refused"
     assert refused.reason == stale.reason == "cas mismatch"
     assert list(kept.values.values()) == ["a"] * 5
     assert list(changed.values.values()) == ["c"] * 5
-    assert not gone.values
+    assert not gone.values, "deleted keys still have values"
 
 
 def complete_on_leader(cluster: Cluster, requests: Callable[[Client, str], Sequence[Operation]]) -> Sequence[Operation]:
@@ -122,7 +105,7 @@ def test_a_write_that_is_retried_after_a_lost_response_takes_effect_once(cluster
     for node in cluster.nodes:
         cluster.transfer_leadership(node)
         (retried,) = complete_on_leader(cluster, lambda client, _: [client.call(early)])
-        assert retried.modify_index == created.modify_index
+        assert retried.modify_index == created.modify_index, "a retry was applied twice (thesis 6.3)"
     assert cluster.read_newest("price") == "12"
 
 
@@ -146,6 +129,6 @@ def increments(key: str) -> OpGenerator:
 
 def assert_each_increment_counts_once(cluster: Cluster, key: str) -> None:
     writes = [op for op in cluster.history if isinstance(op.request, Cas) and op.request.key == key]
-    assert [write for write in writes if write.reason == "cas mismatch"] == []
+    assert [write for write in writes if write.reason == "cas mismatch"] == [], "a retry was applied twice"
     acknowledged = sum(write.ok for write in writes)
     assert int(cluster.read_newest(key) or 0) in (acknowledged, acknowledged + 1)  # The last outcome may be unknown.

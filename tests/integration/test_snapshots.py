@@ -4,10 +4,11 @@ import itertools
 
 import pytest
 
-from bench.api import Cluster, DamagedFile, NodeSettings, Settings
+from bench.backends.live.backend import LiveCluster
 from bench.core.workload import OpGenerator
 from bench.workloads.key_value.requests import Item, SetAll
-from tests.integration.konsul import snapshot_files, snapshot_index
+from raft_bench.api import Cluster, DamagedFile, NodeSettings, Settings
+from raft_bench.konsul import snapshot_index
 from tests.integration.load import MODERATE
 
 pytestmark = pytest.mark.cluster(settings=Settings(node=NodeSettings(trailing_logs=1)))
@@ -53,6 +54,14 @@ def test_a_node_whose_latest_snapshot_is_damaged_restarts_from_the_previous_one(
 
     cluster.wait_until(lambda: cluster.caught_up(follower), f"{follower} has caught up")
     assert len(snapshot_files(cluster, follower)) == RETAINED - 1
+
+
+def snapshot_files(cluster: Cluster, node: str) -> list[str]:
+    """Return the paths of the node's intact snapshots within its data folder, oldest first."""
+    assert isinstance(cluster, LiveCluster)
+    data = cluster.backend.processes[node].plan.data
+    files = sorted(data.glob("snapshots/*.snap"), key=lambda file: int(file.stem.partition("-")[2]))
+    return [str(file.relative_to(data)) for file in files]
 
 
 def compact_logs(cluster: Cluster, nodes: list[str]) -> None:

@@ -2,8 +2,8 @@
 
 import pytest
 
-from bench.api import Cluster, Settings
-from tests.integration.konsul import IS_LEADER, get_json, metric_sum, reported_leaders
+from raft_bench.api import Cluster, Settings
+from raft_bench.konsul import IS_LEADER, get_json, metric_sum, reported_leaders
 
 pytestmark = pytest.mark.cluster(nodes=3, profile="default", settings=Settings(client_timeout_s=2))
 
@@ -13,7 +13,8 @@ def test_an_isolated_leader_steps_down_and_the_majority_carries_on(cluster: Clus
     old_leader = cluster.wait_for_leader()
 
     with cluster.network.isolated(old_leader):
-        assert not cluster.client(old_leader).put("price", "11").ok
+        write = cluster.client(old_leader).put("price", "11")
+        assert not write.ok, "a leader without a majority acknowledged a write"
         new_leader = cluster.wait_for_leader(other_than=old_leader)
 
         assert metric_sum(cluster, IS_LEADER) == 1
@@ -21,7 +22,8 @@ def test_an_isolated_leader_steps_down_and_the_majority_carries_on(cluster: Clus
         assert get_json(cluster, old_leader, "/cluster/leader")["error"] == "no leader"
 
         cluster.put("price", "12")
-        assert not cluster.client(old_leader).get("price", consistent=True).ok
+        read = cluster.client(old_leader).get("price", consistent=True)
+        assert not read.ok, "a deposed leader served a linearizable read"
 
     cluster.wait_until_converged()
     assert get_json(cluster, old_leader, "/cluster/status")["state"] == "Follower"
@@ -37,7 +39,7 @@ def test_neither_half_of_an_even_split_has_a_leader(cluster: Cluster) -> None:
 
         assert metric_sum(cluster, IS_LEADER) == 0
         for node in cluster.nodes:
-            assert not cluster.client(node).put("price", "11").ok
+            assert not cluster.client(node).put("price", "11").ok, "half of the nodes acknowledged a write"
 
     assert cluster.read_newest("price") == "10"
     assert metric_sum(cluster, IS_LEADER) == 1

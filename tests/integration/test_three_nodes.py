@@ -2,8 +2,8 @@
 
 import pytest
 
-from bench.api import Cluster
-from tests.integration.konsul import IS_LEADER, get_json, metric_sum, reported_leaders
+from raft_bench.api import Cluster
+from raft_bench.konsul import IS_LEADER, get_json, metric_sum, reported_leaders
 
 pytestmark = pytest.mark.cluster(nodes=3, profile="default")
 
@@ -27,7 +27,7 @@ def test_all_nodes_report_the_same_single_leader(cluster: Cluster) -> None:
 
     assert reported_leaders(cluster, cluster.nodes) == {leader}
     assert metric_sum(cluster, IS_LEADER) == 1
-    assert get_json(cluster, leader, "/cluster/leader")["is_self"]
+    assert get_json(cluster, leader, "/cluster/leader")["is_self"], "the leader does not report itself"
     assert get_json(cluster, leader, "/cluster/status")["state"] == "Leader"
     for follower in cluster.others(leader):
         assert get_json(cluster, follower, "/cluster/status")["state"] == "Follower"

@@ -6,6 +6,7 @@ from xml.etree import ElementTree
 import pytest
 
 from bench.systems.spec import SystemSpec
+from tests.conftest import FIRST_FILES
 from tests.docs import PAGES, ROOT
 
 EXAMPLES = ROOT / "examples"
@@ -37,7 +38,13 @@ def test_every_pom_names_the_version_of_its_plugin() -> None:
 
 @pytest.mark.parametrize(
     "pattern",
-    ["examples/*/*.py", "docs/tutorials/*/*.py", "bench/scenarios/test_basics.py", "bench/systems/shipped/*/*.py"],
+    [
+        "examples/*/*.py",
+        "docs/tutorials/*/*.py",
+        "bench/scenarios/test_basics.py",
+        "bench/systems/shipped/*/*.py",
+        *(str(file.relative_to(ROOT)) for file in FIRST_FILES),
+    ],
 )
 def test_a_file_for_copying_imports_nothing_that_only_a_checkout_has(pattern: str) -> None:
     checkout_import = re.compile(r"^ *(from|import) (bench|faults|node|tests|tools)\b", re.MULTILINE)

@@ -12,7 +12,7 @@ from tests.forked import run_pytest
 FAILURES = {
     "test_three_nodes.py": ("single_leader", "election_requires_majority"),
     "test_kill_leader.py": ("takes_over", "did not start"),
-    "test_split_brain.py": ("isolated_leader", "Put(key='price', value='11'): ok"),
+    "test_split_brain.py": ("isolated_leader", "a leader without a majority acknowledged a write"),
     "test_latency.py": ("stable and high", "waiting until: clients make 15 more writes"),
 }
 """For each file, one of its tests, and a part of that test's failure."""

@@ -7,10 +7,10 @@ import requests
 from prometheus_client.parser import text_string_to_metric_families
 
 from bench.api import Cluster
-from bench.backends.live.backend import LiveCluster
 
 IS_LEADER = "konsul_raft_is_leader"
 LEADER_CHANGES = "konsul_raft_leader_changes_total"
+REPLICATION_LAG = "konsul_raft_replication_lag"
 FREQUENT_CHANGES = 3
 """The alert KonsulFrequentLeaderChanges fires above this count."""
 
@@ -25,11 +25,14 @@ def reported_leaders(cluster: Cluster, nodes: Iterable[str]) -> set[str | None]:
     return {get_json(cluster, node, "/cluster/leader").get("leader_id") for node in nodes}
 
 
-def metric(cluster: Cluster, node: str, name: str) -> float:
-    """Return the value of one of the node's metrics."""
+def metric(cluster: Cluster, node: str, name: str, **labels: str) -> float:
+    """Return the value of one of the node's metrics. Raises LookupError unless exactly one sample has the `labels`."""
     families = text_string_to_metric_families(_get(cluster, node, "/metrics").text)
-    (value,) = (sample.value for family in families for sample in family.samples if sample.name == name)
-    return value
+    samples = [sample for family in families for sample in family.samples if sample.name == name]
+    values = [sample.value for sample in samples if labels.items() <= sample.labels.items()]
+    if len(values) != 1:
+        raise LookupError(f"{node} has {len(values)} samples of {name} with the labels {labels}; see its /metrics")
+    return values[0]
 
 
 def metric_sum(cluster: Cluster, name: str) -> float:
@@ -41,14 +44,6 @@ def snapshot_index(cluster: Cluster, node: str) -> int:
     """Return the last index in the node's latest snapshot, or 0 if it has none or does not respond."""
     status = cluster.status(node)
     return status.snapshot_index if status else 0
-
-
-def snapshot_files(cluster: Cluster, node: str) -> list[str]:
-    """Return the paths of the node's intact snapshots within its data folder, oldest first."""
-    assert isinstance(cluster, LiveCluster)
-    data = cluster.backend.processes[node].plan.data
-    files = sorted(data.glob("snapshots/*.snap"), key=lambda file: int(file.stem.partition("-")[2]))
-    return [str(file.relative_to(data)) for file in files]
 
 
 def _get(cluster: Cluster, node: str, path: str) -> requests.Response:
