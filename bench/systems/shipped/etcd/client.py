@@ -186,7 +186,7 @@ def transact(http: HttpClient, steps: list[tuple[str, str, int]]) -> object:
 def status(http: HttpClient, fields: Fields) -> dict[str, object]:
     members = send_to(fields["peer"], "/members")
     # A removed member runs on for a second, and a status request makes etcd 3.4 panic then.
-    if not any(f"http://{fields['peer']}" in member["peerURLs"] for member in members):
+    if not any(is_node(member, fields) for member in members):
         raise RejectedError("the node is not a member")
     reported = send(http, "/v3/maintenance/status")
     leader, term = leader_and_term(reported)
@@ -210,6 +210,11 @@ def status(http: HttpClient, fields: Fields) -> dict[str, object]:
         "revision": revision,
         "last_revision": revision + 1 if behind else revision,
     }
+
+
+def is_node(member: dict[str, Any], fields: Fields) -> bool:
+    """Return whether `member` is the node with these fields. A member has no name until it has started."""
+    return member.get("name") == fields["node"] or f"http://{fields['peer']}" in member["peerURLs"]
 
 
 def leader_and_term(reported: dict[str, Any]) -> tuple[int, int]:
@@ -255,7 +260,7 @@ def digest(http: HttpClient, revision: int, fields: Fields) -> str | None:
 
 def member_id(fields: Fields, target: Fields) -> int | None:
     members = send_to(fields["peer"], "/members")
-    return next((member["id"] for member in members if member["peerURLs"] == [f"http://{target['peer']}"]), None)
+    return next((member["id"] for member in members if is_node(member, target)), None)
 
 
 def join(http: HttpClient, target: Fields, fields: Fields) -> None:
