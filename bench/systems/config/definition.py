@@ -128,6 +128,10 @@ class Definition(SystemDefinition):
         for name in self._required_functions(client):
             if name not in client.functions:
                 raise self.error_at("client", f"{config.client} has no function {name}; define it in that file")
+        defined = {*client.functions, *config.actions}
+        if "status" in defined and not config.status and "leader" not in defined:
+            problem = 'the function status needs JSON paths; add [status] with leader = "PATH", or rename the function'
+            raise UserError(f"{client.locate('status')}: {problem}")
         return client
 
     def _required_functions(self, client: ClientFile) -> list[str]:

@@ -325,7 +325,8 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
     """The sign that a node has started. A string is an address, a URL or a text in its log. A table is an action that
     must succeed on every member before the first fault. By default, the sign is an open port for clients."""
     leader: LeaderAction | None = None
-    """Returns the leader according to one node, within one second. Most scenarios and many rounds need it."""
+    """Returns the leader according to one node, within one second. That can be a name, an address, or the number that
+    the node got from `{n}` or `{ordinal}`. Many scenarios and rounds need it."""
     advertised_leader: NodeAction | None = None
     """Returns the leader to which a node directs clients, as a Redis Sentinel does. The bench checks that it converges
     with `leader`. It runs on the nodes of all roles, and a function returns `None` on those that direct no clients."""
@@ -333,7 +334,8 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
     """Returns any text or list that has the names or addresses of the members according to one node. The bench checks
     that these lists converge. `join` and `leave` need it."""
     status: StatusAction | None = None
-    """Returns everything that a node reports in one query, in place of `leader` and `members`."""
+    """Returns everything that a node reports in one query, in place of `leader` and `members`. A function `status`
+    needs this table too, for the JSON paths in its result."""
     join: NodeAction | None = None
     """Adds a node to the cluster. Fields such as `{peer:target}` belong to that node."""
     leave: NodeAction | None = None

@@ -12,7 +12,8 @@ from bench.systems.config.definition import Definition
 from bench.systems.config.functions import CallError
 from bench.systems.config.http import extract, wrong_path
 from bench.systems.config.node import ConfiguredNode
-from bench.systems.config.schema import NUMBERS, QUERIES, to_jmespath
+from bench.systems.config.schema import NUMBERS, QUERIES, SystemConfig, to_jmespath
+from bench.systems.config.templates import fields_in
 from bench.systems.protocol import NodePlan
 from faults.errors import UserError
 from faults.links import LOCALHOST
@@ -35,6 +36,7 @@ class StatusReader:
         self._running = running
         self._names_by_id: dict[str, str] = {}
         """Node names by the ID that each node reports for itself."""
+        self._first_number = _first_number(definition.config)
         self._leader_since_s: dict[str, float] = {}
         """When each node first reported itself leader. A restart or pause must not make an old primary the newest."""
 
@@ -129,13 +131,20 @@ class StatusReader:
         """
         named = node if reported is True else None
         if not isinstance(reported, bool):
-            named = next(self.nodes_in(reported), None)
+            named = next(self.nodes_in(reported), None) or self._node_numbered(reported)
         if named == node:
             self._leader_since_s.setdefault(node, time.monotonic())
         else:
             self._leader_since_s.pop(node, None)
         self._running[node].claims_to_lead = named == node
         return self._newest_leader() if reported is False else named
+
+    def _node_numbered(self, reported: object) -> str | None:
+        """Return the node whose number is the whole of `reported`. IDs that the nodes report themselves override it."""
+        if self._first_number is None or self._names_by_id:
+            return None
+        names = {str(number): name for number, name in enumerate(self._peers, self._first_number)}
+        return names.get(_as_text(reported).strip('"'))
 
     def _newest_leader(self) -> str | None:
         nodes = list(self._running.values())  # Other threads start nodes.
@@ -158,6 +167,14 @@ class StatusReader:
             for public in (peer.proxy, *peer.proxies.values()):
                 owners[str(public.port)].add(peer.name)
         return {part: names.pop() for part, names in owners.items() if len(names) == 1 and part != LOCALHOST}
+
+
+def _first_number(config: SystemConfig) -> int | None:
+    """Return 1 if the nodes get their numbers from `{n}`, 0 if from `{ordinal}`, and None for both or neither."""
+    used = fields_in(msgspec.to_builtins(config))
+    if ("n" in used) == ("ordinal" in used):
+        return None
+    return 1 if "n" in used else 0
 
 
 def _as_text(result: object) -> str:
