@@ -39,8 +39,8 @@ def test_the_basic_scenarios_pass(tmp_path: Path) -> None:
     def basics(cluster: Cluster) -> None:
         test_basics.test_three_nodes(cluster)
         test_basics.test_split_brain(cluster)
-        test_basics.split_brain(cluster, followers=0, direction="nothing_in", mode=Mode.HOLD)
-        test_basics.split_brain(cluster, followers=0, direction="nothing_out", mode=Mode.REFUSE)
+        test_extended.split_brain(cluster, followers=0, direction="nothing_in", mode=Mode.HOLD)
+        test_extended.split_brain(cluster, followers=0, direction="nothing_out", mode=Mode.REFUSE)
         test_basics.test_kill_leader(cluster)
 
     assert_valid_also_when_checked_again(run_test(basics, tmp_path))

@@ -20,7 +20,7 @@ from bench.core.timeline import StateDigest, select
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs.runner import run_case
-from bench.scenarios import test_basics
+from bench.scenarios import test_extended
 from bench.systems.spec import SystemSpec
 from bench.workloads.key_value.requests import Freshness, Get, WriteRequest
 from faults.errors import UserError
@@ -64,7 +64,7 @@ def test_a_member_whose_data_differs_is_detected(tmp_path: Path, toxiproxy: Path
 @pytest.mark.long
 def test_a_one_way_cut_passes_black_box_checks(tmp_path: Path, toxiproxy: Path) -> None:
     def one_way_cut(cluster: Cluster) -> None:
-        test_basics.split_brain(cluster, followers=0, direction="nothing_out", mode=Mode.REFUSE)
+        test_extended.split_brain(cluster, followers=0, direction="nothing_out", mode=Mode.REFUSE)
 
     done = run_test(one_way_cut, tmp_path, system=SYSTEM)
     assert done.verdict is Verdict.VALID, explain(done.stored)

@@ -13,7 +13,7 @@ from bench.cluster.cluster import Cluster
 from bench.core.operations import Outcome
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
-from bench.scenarios import test_basics
+from bench.scenarios import test_basics, test_extended
 from bench.systems.spec import SystemSpec
 from bench.workloads.key_value.requests import Freshness, Get
 from faults.errors import UserError
@@ -65,7 +65,7 @@ def test_a_wiped_member_rejoins_and_catches_up(cluster: LiveCluster) -> None:
 
 
 def deaf_leader(cluster: Cluster) -> None:
-    test_basics.split_brain(cluster, followers=0, direction="nothing_in", mode=Mode.BLACKHOLE)
+    test_extended.split_brain(cluster, followers=0, direction="nothing_in", mode=Mode.BLACKHOLE)
 
 
 @pytest.mark.parametrize("scenario", [test_basics.test_kill_leader, deaf_leader])

@@ -99,8 +99,7 @@ def test_a_power_loss_discards_unsynced_writes_since_the_cluster_was_ready(tmp_p
 @pytest.mark.parametrize(
     ("scenario", "toy", "reason"),
     [
-        (test_basics.test_kill_leader, "register.toml", "leader: the system config does not cover finding the leader"),
-        (test_extended.test_older_disk, "register.toml", "leader: "),
+        (test_extended.test_older_disk, "register.toml", "leader: the system config does not cover finding the leader"),
         (test_extended.test_lost_log, "etcd.toml", "lost_files: "),
         (test_basics.test_three_nodes, None, "workload: the system config does not cover put"),
     ],

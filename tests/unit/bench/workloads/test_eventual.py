@@ -11,7 +11,7 @@ from bench.backends.live.capabilities import unsupported_here
 from bench.core.operations import Leave, Operation, Outcome, Response
 from bench.core.timeline import BenchStalled, FaultBegan, FaultEnded, Started
 from bench.core.verdict import Verdict
-from bench.scenarios import test_basics
+from bench.scenarios import test_basics, test_extended
 from bench.systems.spec import SystemSpec
 from bench.workloads import supported_workloads
 from bench.workloads.eventual import EVENTUAL, newer_writes_win
@@ -92,7 +92,7 @@ def test_a_store_gets_nothing_that_needs_more_consistency_than_it_claims(consist
     )
     without = unsupported_here(SystemSpec.parse(system))
     assert without.isdisjoint(marker_of(test_basics.test_kill_leader)["needs"])
-    assert without.isdisjoint(marker_of(test_basics.test_split_brain)["needs"]) is (consistency != "eventual")
+    assert without.isdisjoint(test_extended.CONSISTENT) is (consistency != "eventual")
 
 
 def test_the_final_reads_repeat_until_all_nodes_have_the_write_and_once_more() -> None:
