@@ -45,6 +45,13 @@ def init(mongo: MongoClient, fields: dict[str, str]) -> None:
     mongo.admin.command("replSetInitiate", {"_id": "bench", "members": members, "settings": settings})
 
 
+def started(mongo: MongoClient) -> None:
+    """Stop probing an unreachable sync source after 2 s. Versions up to 8.0 lack the parameter, and wait for 30 s."""
+    timeout = "syncSourceResolverFindFetcherTimeoutMillis"
+    if timeout in mongo.admin.command("getParameter", "*"):
+        mongo.admin.command({"setParameter": 1, timeout: 2000})
+
+
 def ready(mongo: MongoClient) -> bool:
     """Return whether the initial sync is over and has a checkpoint. A node that crashes earlier starts from scratch."""
     status = mongo.admin.command("replSetGetStatus")
