@@ -233,7 +233,7 @@ class RemoteRunner:
 def _run(runner: CaseRunner, case: Case, system: SystemSpec, without: frozenset[str]) -> CaseResult:
     try:
         for version in system.versions:
-            version.definition.fetch(lambda _: None)
+            version.definition.fetch(lambda _: None, or_tested=True)
         if missing := unsupported_here(system) - without:
             raise UserError(f"it lacks {', '.join(sorted(missing))}; run `doctor` there")
     except UserError as error:

@@ -231,8 +231,11 @@ class SystemDefinition(abc.ABC):
         """The workload that the user has picked or written, or None. Raises UserError if the system cannot serve it."""
         return None
 
-    def fetch(self, progress: ReportStep) -> None:  # noqa: B027
-        """Install the node's programs if necessary, and raise UserError if they are still missing."""
+    def fetch(self, progress: ReportStep, *, or_tested: bool = False) -> None:  # noqa: B027
+        """Install the version in the system's name, and raise UserError if the node's programs are still missing.
+
+        With `or_tested`, a name without a version installs the tested one, unless the programs are on PATH.
+        """
 
     def installation(self, progress: ReportStep) -> str:
         """Install the system if necessary, and describe it for `doctor`. Raises UserError if it cannot run here."""

@@ -62,7 +62,8 @@ def find_server(progress: ReportStep) -> Path:
         "release download": partial(_download, target),
         "go install": partial(go_build.build_with_go, RECIPE, target, toolchain=go_build.GO_TOOLCHAIN),
     }
-    for name, failure in go_build.try_installers(f"{NAME} {VERSION}", target, installers, progress):
+    lock = target.with_name(f"{NAME}.lock")
+    for name, failure in go_build.try_installers(f"{NAME} {VERSION}", target, lock, installers, progress):
         tried.append(f"{name}: {failure}")
     if target.exists():
         return target

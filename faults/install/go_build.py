@@ -5,6 +5,7 @@ Go comes from PATH. A lock and an atomic rename let concurrent benches share one
 
 import contextlib
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -24,6 +25,10 @@ TIMEOUT_S = 900
 """The time limit for each command of an installation."""
 GO_TOOLCHAIN = "go1.27.3"
 """The toolchain that Toxiproxy needs. Any Go since 1.21 downloads it, and verifies it with Go's checksum database."""
+COLOUR = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
+ERROR_LINE = re.compile(r"\W*\w*error(\]|:| )", re.IGNORECASE)
+"""The start of an error message, such as "[ERROR]" or "ImportError:". Many lines of general advice may follow it."""
+QUOTED_LINES = 3
 
 
 @dataclass(frozen=True)
@@ -80,14 +85,14 @@ Installer = Callable[[ReportProgress], None]
 
 
 def try_installers(
-    program: str, target: Path, installers: Mapping[str, Installer], progress: ReportStep
+    program: str, target: Path, lock: Path, installers: Mapping[str, Installer], progress: ReportStep
 ) -> Iterator[tuple[str, UnavailableError]]:
     """Unless `target` exists, try the installers in order until one succeeds. Yield each failure's name and error.
 
     Failures are not reported to `progress`, because they matter only if no installer succeeds.
     """
     target.parent.mkdir(parents=True, exist_ok=True)
-    with _install_lock(program, target, progress):
+    with _install_lock(program, lock, progress):
         if target.exists():
             return
         progress(InstallStep("first use", f"installing {program} in {target.parent}"))
@@ -108,11 +113,10 @@ def _report_progress(progress: ReportStep, method: str, message: str) -> None:
     progress(InstallStep(method, message, is_transient=True))
 
 
-def _install_lock(program: str, target: Path, progress: ReportStep) -> contextlib.AbstractContextManager[object]:
+def _install_lock(program: str, file: Path, progress: ReportStep) -> contextlib.AbstractContextManager[object]:
     import filelock  # Slow to import.
 
-    name, _, _version = program.partition(" ")
-    lock = filelock.FileLock(target.with_name(f"{name}.lock"))
+    lock = filelock.FileLock(file)
     try:
         return lock.acquire(blocking=False)
     except filelock.Timeout:
@@ -188,7 +192,8 @@ def run(
     lines = []
     try:
         timer.start()
-        for line in map(str.strip, child.stdout):
+        for raw_line in child.stdout:
+            line = COLOUR.sub("", raw_line).strip()
             lines.append(line)
             on_line(line)
         child.wait()
@@ -196,12 +201,18 @@ def run(
         timer.cancel()
         _kill(child)
         child.stdout.close()
-    last = next((line for line in reversed(lines) if line), "no output")
     if child.returncode == -signal.SIGKILL:
-        raise UnavailableError(f"{program} was killed (the time limit is {timeout_s:g} s); last output: {last}")
+        raise UnavailableError(f"{program} was killed (the time limit is {timeout_s:g} s): {_quote_error(lines)}")
     if child.returncode:
-        raise UnavailableError(f"{program} failed: {last}")
+        raise UnavailableError(f"{program} failed: {_quote_error(lines)}")
     return "\n".join(lines)
+
+
+def _quote_error(output: Sequence[str]) -> str:
+    """Return the first error message in a command's output, or else its last lines, as one line."""
+    lines = [line for line in output if line]
+    start = next((number for number, line in enumerate(lines) if ERROR_LINE.match(line)), -QUOTED_LINES)
+    return " / ".join(lines[start:][:QUOTED_LINES]) or "no output"
 
 
 def _kill(child: subprocess.Popen[str]) -> None:

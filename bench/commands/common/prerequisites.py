@@ -1,5 +1,7 @@
 """Fetching of the programs that a live cluster needs, with progress on stderr."""
 
+import contextlib
+from collections.abc import Iterator
 from pathlib import Path
 
 from rich.markup import escape
@@ -8,13 +10,22 @@ from bench.report.console import console, print_lines
 from bench.systems.config.threads import discard_library_logs
 from bench.systems.spec import SystemSpec
 from faults.install.download import find_server
-from faults.install.go_build import InstallStep
+from faults.install.go_build import InstallStep, ReportStep
 
 
 def fetch_programs(system: SystemSpec) -> Path:
     """Fetch the system's program and toxiproxy-server if needed, or raise UserError. Return toxiproxy-server's path."""
     if system.is_third_party:
         discard_library_logs()
+    with shown_progress("looking for programs") as show:
+        for version in system.versions:
+            version.definition.fetch(show, or_tested=True)
+        return find_server(show)
+
+
+@contextlib.contextmanager
+def shown_progress(title: str) -> Iterator[ReportStep]:
+    """Show a spinner during the block, and yield a function that displays the steps of an installation."""
     out = console(stderr=True)
 
     def show(step: InstallStep) -> None:
@@ -22,7 +33,5 @@ def fetch_programs(system: SystemSpec) -> Path:
         if not step.is_transient:
             print_lines(out, str(step))
 
-    with out.status("looking for toxiproxy-server") as progress:
-        for version in system.versions:
-            version.definition.fetch(show)
-        return find_server(show)
+    with out.status(escape(title)) as progress:
+        yield show

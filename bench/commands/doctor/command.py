@@ -12,6 +12,7 @@ from rich.table import Column, Table
 from bench import PROGRAM
 from bench.backends.live.monitoring.prometheus import find_prometheus
 from bench.commands.common.options import refuse, system_option, timeout_scale_option
+from bench.commands.common.prerequisites import shown_progress
 from bench.control import registry
 from bench.core.timeline import NoPacketDrops
 from bench.report.console import console
@@ -37,7 +38,7 @@ class Prerequisite(NamedTuple):
 
 @click.command("doctor", epilog=f"Example: {PROGRAM} doctor --system mydb.toml")
 @system_option
-@click.option("--no-start", is_flag=True, help="Only check that the system is installed, and start no cluster.")
+@click.option("--no-start", is_flag=True, help="Only find or install the system, and start no cluster.")
 @timeout_scale_option
 def doctor_command(system: SystemSpec | None, no_start: bool, timeout_scale: float | None) -> None:
     """Check the prerequisites and show how to get missing ones.
@@ -82,7 +83,7 @@ def _check_prerequisites(system: SystemSpec | None) -> tuple[list[Prerequisite],
     ]
     optional = []
     if system:
-        required += [_system(version) for version in system.versions]
+        required += [_system(version, or_tested=True) for version in system.versions]
     else:
         optional += [_system(SystemSpec(name)) for name in NAMES]
     optional += [_probe(PROMETHEUS, find_prometheus), *_kernel_features()]
@@ -106,9 +107,13 @@ def _probe(item: str, find: Callable[[], object]) -> Prerequisite:
         return Prerequisite(item, False, str(error))
 
 
-def _system(system: SystemSpec) -> Prerequisite:
-    with console(stderr=True).status(escape(f"looking for {system}")):
-        return _probe(f"system {system}", lambda: system.definition.installation(lambda _: None))
+def _system(system: SystemSpec, *, or_tested: bool = False) -> Prerequisite:
+    def find() -> str:
+        with shown_progress(f"looking for {system}") as show:
+            system.definition.fetch(show, or_tested=or_tested)
+            return system.definition.installation(show)
+
+    return _probe(f"system {system}", find)
 
 
 def _toxiproxy() -> object:

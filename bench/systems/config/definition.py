@@ -26,7 +26,7 @@ from bench.systems.wire.http_api import HttpApi, HttpTemplate
 from bench.workloads import FUNCTIONS, VARIANTS, WORKLOADS, default_workload, served_workloads, supported_workloads
 from faults.errors import UserError
 from faults.install.download import version_numbers
-from faults.install.go_build import ReportStep, UnavailableError
+from faults.install.go_build import ReportStep
 from faults.phrases import listed
 from faults.processes.syscall_probe import why_unavailable
 
@@ -124,7 +124,11 @@ class Definition(SystemDefinition):
         if not file.is_file():
             raise self.error_at("client", f"there is no file {file}")
         self._loaded[file] = _content(file)
-        client = ClientFile(file, config.requires)
+        try:
+            client = ClientFile(file, config.requires)
+        except UserError as error:  # A machine that lacks the library often lacks the programs too.
+            further = [part for part in self._why_not_installed().split("; ") if part not in str(error)]
+            raise UserError("; ".join((str(error), *further))) from None
         for name in self._required_functions(client):
             if name not in client.functions:
                 raise self.error_at("client", f"{config.client} has no function {name}; define it in that file")
@@ -252,7 +256,7 @@ class Definition(SystemDefinition):
     def commands_of(self, node: str) -> list[str]:
         return self.config.for_node(node).commands if self.roles else self.release.commands
 
-    def fetch(self, progress: ReportStep) -> None:
+    def fetch(self, progress: ReportStep, *, or_tested: bool = False) -> None:
         """Install a version such as etcd@3.5.2. Raises UserError if a program, library or seccomp is missing."""
         reason = why_unavailable()
         if reason is not None:
@@ -260,12 +264,17 @@ class Definition(SystemDefinition):
         _ = self.chosen_workload  # Loads the client file, which imports its libraries.
         if self.guarantees.get("member_lists") == "leader" and self.why_unsupported("leader"):
             raise self.error_at("member_lists", "no node reports the leader; add [leader], or remove this key")
-        self.release.install(progress)
-        for key, find in (("command", self.release.programs), ("probe", self.release.probe)):
-            try:
-                find()
-            except (UserError, UnavailableError) as error:
-                raise self.error_at(key, f"{error}; {self.config.requires}".rstrip("; ")) from None
+        self.release.install(progress, or_tested=or_tested)
+        if problem := self._why_not_installed():
+            raise UserError(problem)
+
+    def _why_not_installed(self) -> str:
+        """Return the missing programs and how to get them, or ""."""
+        problems, advice = self.release.problems(SystemSpec.parse(self.name).source)
+        if not problems:
+            return ""
+        first_key = next(iter(problems))
+        return self.at(first_key, f"{', and '.join(problems.values())}; {advice}".rstrip("; "))
 
     def installation(self, progress: ReportStep) -> str:
         self.fetch(progress)
@@ -278,8 +287,8 @@ class Definition(SystemDefinition):
         version = self.find_version()
         if not version_numbers(version):
             return f"not checked: its version is unknown, and must be {oldest} or newer; {found}"
-        if (*version_numbers(version), 0, 0) < version_numbers(oldest):
-            problem = f"version {version} is too old for this system config; install {oldest} or newer"
+        if (*version_numbers(version), 0, 0) < version_numbers(oldest)[:2]:
+            problem = f"version {version} is too old: this system config is untested before {oldest}; use a newer one"
             raise self.error_at("oldest_version", problem)
         return f"{found}, version {version}"
 

@@ -29,6 +29,9 @@ def with_base(keys: Mapping[str, Any]) -> dict[str, Any]:
         base["client"] = str(folder / base["client"])
     if isinstance(base.get("command"), str):
         base["command"] = _with_absolute_scripts(base["command"], folder)
+    if "install" in keys or "go_package" in keys:  # The stock program must not stand in for the user's own build.
+        for key in ("install", "go_package", "tested_version"):
+            base.pop(key, None)
     _refuse_ineffective(base, keys)
     return _merged(base, keys)
 

@@ -7,7 +7,7 @@ import shlex
 import shutil
 import sys
 from collections.abc import Sequence
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 
 from bench.systems.config.schema import SystemConfig
@@ -15,10 +15,19 @@ from bench.systems.config.templates import Fields, fields_in, fill, fill_command
 from bench.systems.spec import RELEASE
 from faults.errors import UserError, require_known
 from faults.install import go_build
+from faults.install.download import version_numbers
 from faults.install.go_build import Recipe, ReportProgress, ReportStep, UnavailableError
 
 GO_TOOLCHAINS = {"go build": None, f"go build with {go_build.GO_TOOLCHAIN}": go_build.GO_TOOLCHAIN}
 """The toolchain of each attempt. The second is for a release that needs a newer Go than the installed one."""
+TOOLS = {
+    "conda": (("micromamba", "mamba", "conda"), "install micromamba, mamba or conda"),
+    "mvn": (("mvn",), "install Maven, as with `apt install maven` or `conda install -c conda-forge maven`"),
+    "go": (("go",), "install Go 1.21 or later"),
+}
+"""For each package manager, the programs that can serve as it, and the advice if none is there."""
+DEBIAN_FOLDERS = ("lib/postgresql/*/bin", "lib/rabbitmq/bin", "sbin")
+"""The folders in /usr where Debian installs servers. They are not on an ordinary user's PATH."""
 VERSION_TIMEOUT_S = 10
 """The time limit of the command that prints the version. A run can do without the version."""
 TIME_OF_DAY = re.compile(r"\d\d:\d\d:\d\d\.\d+")
@@ -39,12 +48,16 @@ class Release:
         self.fields = {**config.options, "release": str(folder), "python": sys.executable}
         """The template fields that are the same for all nodes of this version."""
         self._is_probed = False
+        self._is_chosen = False
+        """Whether a version or path has taken the place of the programs on PATH."""
         for variant in variants:
             if option := re.fullmatch(r"(\w+)=(.*)", variant):
                 name, value = option.groups()
                 require_known("option", name, config.options)
                 self.fields[name] = value
-            elif "/" in variant and Path(variant).is_file():
+                continue
+            self._is_chosen = True
+            if "/" in variant and Path(variant).is_file():
                 arguments = self.commands[0].lstrip().removeprefix(config.program)
                 self.commands = [shlex.quote(variant) + arguments, *self.commands[1:]]
                 self.fields["release"] = str(Path(variant).parent)
@@ -52,19 +65,61 @@ class Release:
                 self.fields["release"] = variant
         self._named_version = "" if "/" in self.fields["release"] else self.fields["release"]
 
-    def install(self, progress: ReportStep) -> None:
-        """Install the version after "@" in the system's name, unless it is cached. Raises UserError on failure."""
+    def install(self, progress: ReportStep, *, or_tested: bool = False) -> None:
+        """Install the version after "@" in the system's name, unless it is cached. Raises UserError on failure.
+
+        If the name has none and the programs are missing, use the tested version. Only `or_tested` installs that.
+        """
+        self._fall_back_to_tested(may_install=or_tested)
         if self._named_version:
             self.fields["release"] = str(_install(self._config, self._named_version, progress))
         if not Path(self.fields["release"]).is_dir():
             raise UserError(f"{self.fields['release']} is not there; after @, name the program or its folder")
+
+    def _fall_back_to_tested(self, *, may_install: bool = False) -> None:
+        tested = self.installable_version
+        if self._is_chosen or not tested or not self._failed_checks():
+            return
+        if may_install or _is_cached(self._config, tested):
+            self._is_chosen = True
+            self._is_probed = False
+            self._named_version = tested
+
+    @property
+    def installable_version(self) -> str:
+        """The tested version if the system config can install it, or else ""."""
+        return self._config.tested_version if self._config.install or self._config.go_package else ""
+
+    def problems(self, system: str) -> tuple[dict[str, str], str]:
+        """Return what is missing by config key, and advice that uses the name `system`. Installs nothing."""
+        self._fall_back_to_tested()
+        config = self._config
+        if self._named_version:
+            if not _is_cached(config, self._named_version):
+                missing = _missing_tools(config)
+                return ({"install": missing} if missing else {}), ""
+            self.fields["release"] = str(_cache_folder(config, self._named_version))
+        failed = self._failed_checks()
+        if self._named_version or not self.installable_version:
+            return failed, config.requires
+        advice = f"name the system as {system}@{self.installable_version} to install it"
+        return failed, "; ".join(filter(None, (advice, _missing_tools(config))))
+
+    def _failed_checks(self) -> dict[str, str]:
+        failed = {}
+        for key, check in (("command", self.programs), ("probe", self._probe)):
+            try:
+                check()
+            except (UserError, UnavailableError) as error:
+                failed[key] = str(error)
+        return failed
 
     def programs(self) -> list[str]:
         """Return the paths of the nodes' executables, unless they vary by node. Raises UserError if one is missing."""
         programs = self._fill_common({command: shlex.split(command)[0] for command in self.commands})
         return [_find_program(program, self._folder, self.fields) for program in programs.values()]
 
-    def probe(self) -> None:
+    def _probe(self) -> None:
         """Check once that the system is installed, with the config's `probe` command. Raises UnavailableError."""
         if self._config.probe and not self._is_probed:
             self._run(fill_command(self._config.probe, self.fields))
@@ -72,6 +127,7 @@ class Release:
 
     def find_version(self) -> str:
         """Return the requested version (as in etcd@3.5.17), or else the one from the config's `version` key, or ""."""
+        self._fall_back_to_tested()
         if self._named_version:
             return self._named_version
         source = self._config.version.strip()
@@ -98,8 +154,17 @@ class Release:
 
 
 def search_path(fields: Fields) -> str:
-    """Return a node's PATH: the release's folder, the bench's PATH, and then the bench's virtual environment."""
-    return os.pathsep.join((fields["release"], *os.get_exec_path(), str(Path(sys.executable).parent)))
+    """Return a node's PATH: the release, the bench's PATH, its virtual environment, and then Debian's folders."""
+    release = fields["release"]
+    folders = [release, f"{release}/bin", *os.get_exec_path(), str(Path(sys.executable).parent)]
+    return os.pathsep.join(folders + _debian_folders())
+
+
+@cache
+def _debian_folders() -> list[str]:
+    found = [folder for pattern in DEBIAN_FOLDERS for folder in Path("/usr").glob(pattern)]
+    found.sort(key=lambda folder: version_numbers(f"{folder.parent.name}.0"), reverse=True)
+    return list(map(str, found))
 
 
 def _find_program(program: str, folder: Path, fields: Fields) -> str:
@@ -120,37 +185,101 @@ def build_argv(command: str, folder: Path, fields: Fields) -> list[str]:
     return [_find_program(program, folder, fields), *arguments]
 
 
+# Installation
+
+
+def _cache_folder(config: SystemConfig, version: str) -> Path:
+    source_digest = hashlib.sha256((config.install + config.go_package).encode()).hexdigest()[:8]
+    return go_build.default_cache() / "releases" / f"{version}-{source_digest}"
+
+
+def _marker(release: Path) -> Path:
+    """Return the file that marks a complete installation. A rename cannot: installers write the path into scripts."""
+    return Path(f"{release}.installed")
+
+
+def _is_cached(config: SystemConfig, version: str) -> bool:
+    release = _cache_folder(config, version)
+    return _marker(release).exists() and release.is_dir()
+
+
+def _find_tool(tool: str) -> str:
+    """Return the path of a package manager, or "". Conda's shell hooks set a variable, and may leave PATH alone."""
+    programs, _ = TOOLS[tool]
+    hooked = [os.environ.get(f"{program.upper()}_EXE", "") for program in programs]
+    return next(filter(None, map(shutil.which, (*programs, *hooked))), "")
+
+
+def _methods(config: SystemConfig) -> dict[str, list[str]]:
+    """Return the ways to install the system in order, each with the package managers that it needs."""
+    methods = {}
+    if config.install:
+        methods["install"] = [tool for tool in TOOLS if tool in fields_in(config.install)]
+    if config.go_package:
+        methods |= {method: ["go"] for method in GO_TOOLCHAINS}
+    return methods
+
+
+def _why_unusable(tools: Sequence[str]) -> str:
+    return "; ".join(f"there is no program {tool} on PATH; {TOOLS[tool][1]}" for tool in tools if not _find_tool(tool))
+
+
+def _missing_tools(config: SystemConfig) -> str:
+    """Describe the missing package managers of the last way to install the system, or return ""."""
+    methods = list(_methods(config).values())
+    return _why_unusable(methods[-1]) if methods else ""
+
+
 def _install(config: SystemConfig, version: str, progress: ReportStep) -> Path:
     """Return the version's folder in the cache, installing it if necessary. Raises UserError if that fails."""
-    source = config.install or config.go_package
-    if not source:
+    methods = _methods(config)
+    if not methods:
         raise UserError(f"cannot install version {version}: the system config has no `install`; name a path after @")
-    source_digest = hashlib.sha256(source.encode()).hexdigest()[:8]
-    release = go_build.default_cache() / "releases" / f"{version}-{source_digest}"
-    # Installers write the folder's path into scripts, so a marker shows completion instead of a rename.
-    marker = release.with_name(f"{release.name}.installed")
-    if marker.exists():
-        if release.is_dir():
-            return release
-        marker.unlink(missing_ok=True)
+    release = _cache_folder(config, version)
+    if _is_cached(config, version):
+        return release
+    if not release.is_dir():
+        _marker(release).unlink(missing_ok=True)
+    output: list[str] = []
+    usable = [method for method, tools in methods.items() if not _why_unusable(tools)]
+    installers = {method: partial(_install_with, method, config, version, output) for method in usable}
+    errors = []
+    if installers:
+        lock = Path(f"{release}.lock")
+        failures = go_build.try_installers(f"version {version}", _marker(release), lock, installers, progress)
+        errors += [str(error) for _, error in failures]
+    if _is_cached(config, version):
+        return release
+    errors += filter(None, map(_why_unusable, methods.values()))
+    if output:
+        log = Path(f"{release}.log")
+        log.write_text("\n".join(output))
+        errors.append(f"see {log}")
+    raise UserError(f"version {version} could not be installed: {'; '.join(dict.fromkeys(errors))}")
 
-    def installer(method: str, report: ReportProgress) -> None:
-        if release.exists():  # Left by an installation that failed or was killed.
-            shutil.rmtree(release)
-        release.mkdir()
+
+def _install_with(method: str, config: SystemConfig, version: str, output: list[str], report: ReportProgress) -> None:
+    """Install a version, and append the installer's lines to `output`. A failure or interruption leaves no folder."""
+
+    def on_line(line: str) -> None:
+        output.append(line)
+        report(line)
+
+    release = _cache_folder(config, version)
+    if release.exists():  # Left by a bench that was killed.
+        shutil.rmtree(release)
+    release.mkdir()
+    try:
         if method in GO_TOOLCHAINS:
             name = Path(config.program).name
-            build = ["build", "-v", "-o", f"../bin/{name}", source]
-            steps = [["mod", "init", "built"], ["get", f"{source}@v{version}"], build]
-            go_build.build_with_go(Recipe(steps, binary=name), release / name, report, GO_TOOLCHAINS[method])
+            build = ["build", "-v", "-o", f"../bin/{name}", config.go_package]
+            steps = [["mod", "init", "built"], ["get", f"{config.go_package}@v{version}"], build]
+            go_build.build_with_go(Recipe(steps, binary=name), release / name, on_line, GO_TOOLCHAINS[method])
         else:
-            argv = fill_command(source, {"version": version, "release": release, "python": sys.executable})
-            go_build.run(argv, os.environ, release, report)
-        marker.touch()
-
-    methods = ["install"] if config.install else GO_TOOLCHAINS
-    installers = {method: partial(installer, method) for method in methods}
-    errors = [str(error) for _, error in go_build.try_installers(f"version {version}", marker, installers, progress)]
-    if not marker.exists():
-        raise UserError(f"version {version} could not be installed: {'; '.join(dict.fromkeys(errors))}")
-    return release
+            fields = {"version": version, "release": str(release), "python": sys.executable}
+            fields |= {tool: _find_tool(tool) for tool in TOOLS}
+            go_build.run(fill_command(config.install, fields), os.environ, release, on_line)
+    except BaseException:
+        shutil.rmtree(release, ignore_errors=True)  # The installer's own error matters more.
+        raise
+    _marker(release).touch()

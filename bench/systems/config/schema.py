@@ -424,14 +424,18 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
     version: str = ""
     """The version for reports: a command that prints it, as in `"mydb --version"`, or the number itself."""
     oldest_version: Annotated[str, msgspec.Meta(pattern=r"^([0-9]+(\.[0-9]+)*)?$")] = ""
-    """The oldest version that this system config can start, as in `"3.4"`. `doctor` compares it with `version`."""
+    """The oldest version that has run with this system config, as in `"3.4.16"`. `doctor` refuses a `version` of an
+    earlier series, such as 3.3."""
+    tested_version: Annotated[str, msgspec.Meta(pattern=r"^([0-9]+(\.[0-9]+)*)?$")] = ""
+    """The version that commands install if the programs are not on `PATH`. pytest uses it only if it is cached."""
     refuses_root: bool = False
     """Whether the system does not work as root. `doctor` checks that too."""
     install: str = ""
     """The command that installs `{version}` into the empty folder `{release}`. It runs once for each version that you
-    name, as in `--system mydb.toml@1.2.0`."""
+    name, as in `--system mydb.toml@1.2.0`. It can use `{python}`, `{go}`, `{mvn}` and `{conda}`, which is micromamba,
+    mamba or conda. Programs belong in `{release}` or `{release}/bin`."""
     go_package: str = ""
-    """In place of `install`, the Go package from which the bench builds a version of the program."""
+    """The Go package from which the bench builds a version of the program, if `install` is absent or fails."""
     options: dict[Word, str] = {}
     """Fields of your own, with their defaults. With `{ sync = "never" }`, `--system mydb.toml@sync=always` sets the
     field `{sync}`."""
@@ -565,7 +569,7 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
             "each": own,
             "tls": own,
             "log.files": own,
-            "install": ["version", "release", "python"],
+            "install": ["version", "release", "python", "conda", "go", "mvn"],
             **{key: ["release", "python", *self.options] for key in ("probe", "version")},
             **{key: list(self.options) for key in GUARANTEES},
             "get": ["key"],

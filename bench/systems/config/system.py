@@ -147,6 +147,7 @@ class ConfiguredSystem(System):
     def running_helpers(self, node: NodePlan) -> Iterator[Callable[[], Iterable[str]]]:
         """Run the config's auxiliary programs during the block. Raises UserError if their ports do not open in time."""
         definition = self.definition
+        definition.fetch(lambda _: None)  # In a new process, this finds the release's folder.
         fields = definition.release.fields | node_fields(node, {node.name: node})
         where = definition.at("helpers", "a helper")
         node.shared.mkdir(parents=True, exist_ok=True)
