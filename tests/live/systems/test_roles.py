@@ -159,3 +159,16 @@ def test_a_power_loss_needs_data_in_one_role(data: str, verdict: Verdict, tmp_pa
     run = run_test(scenario, tmp_path / "runs", system=describe(tmp_path, config), nodes=1)
     assert run.verdict is verdict, explain(run.stored)
     assert ("n3 had no file" if verdict is Verdict.VALID else "found no file") in str(run.stored.results())
+
+
+@pytest.mark.usefixtures("toxiproxy")
+@pytest.mark.parametrize(("field", "leader"), [("{n}", "n1"), ("{ordinal}", "n2")])
+def test_a_leader_may_be_reported_by_the_number_that_it_got(field: str, leader: str, tmp_path: Path) -> None:
+    reported = []
+
+    def scenario(cluster: Cluster) -> None:
+        reported.append(cluster.wait_until(lambda: cluster.status("n1"), "n1 responds").leader)
+
+    system = describe(tmp_path, f'files.id = "{field}"{ROLES}', f"{CLIENT}def leader(db): return 1")
+    run_test(scenario, tmp_path / "runs", system=system)
+    assert reported == [leader]
