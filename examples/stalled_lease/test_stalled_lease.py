@@ -1,6 +1,6 @@
 """A leader of etcd whose disk stalls revokes a lease that its successor has just renewed (etcd#15247).
 
-The application is correct, and the fix is a newer etcd. examples/README.md says how to get both versions.
+The application is correct, and the fix is a newer etcd. The bench installs both versions.
 """
 
 import time
@@ -50,7 +50,7 @@ class Lock:
 STALL_S = 9
 
 
-@pytest.mark.parametrize("system", ["etcd", "etcd@3.7.4"], ids=["bug", "fixed"])
+@pytest.mark.parametrize("system", ["etcd@3.4.16", "etcd@3.7.4"], ids=["bug", "fixed"])
 def test_a_renewed_lease_lasts(cluster_factory: Callable[..., Cluster], system: str) -> None:
     cluster = cluster_factory(system=system, needs=["slow_disk"])
     leader = cluster.wait_for_leader()

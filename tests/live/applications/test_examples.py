@@ -10,7 +10,7 @@ from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from tests.docs import ROOT, write_files
 from tests.forked import run_pytest
-from tests.marks import long_except, require_program
+from tests.marks import require_program
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor", "packet_drops")
 
@@ -21,8 +21,6 @@ ASSERTIONS = {
     "fenced_lock": "alice overwrote bob's report without the lock",
     "stalled_lease": "the lock is gone",
 }
-ETCD_WITH_FIX = (3, 4, 31)
-"""The first release of 3.4 that keeps the lease."""
 
 
 def require(system: str) -> tuple[int, ...]:
@@ -35,7 +33,7 @@ def require(system: str) -> tuple[int, ...]:
     return tuple(int(part) for part in adapter.find_version().split(".") if part.isdigit())
 
 
-def require_example(example: str, variant: str) -> None:
+def require_example(example: str) -> None:
     if example == "sentinel_failover":
         if require("redis") < (7,):
             pytest.skip("this needs Redis 7 or newer")
@@ -46,10 +44,6 @@ def require_example(example: str, variant: str) -> None:
         require("redis")
     elif example == "fenced_lock":
         require("zookeeper")
-    elif variant == "fixed":
-        require("etcd@3.7.4")
-    elif require("etcd") >= ETCD_WITH_FIX:
-        pytest.skip("the etcd on PATH may have the fix; this needs a release before 3.4.31")
 
 
 def results_of(folder: Path, *arguments: str) -> tuple[dict[str, tuple[str, str]], str]:
@@ -65,11 +59,10 @@ def results_of(folder: Path, *arguments: str) -> tuple[dict[str, tuple[str, str]
     return results, output
 
 
-@pytest.mark.timeout(900)  # A release of etcd may have to be built.
 @pytest.mark.parametrize("variant", ["bug", "fixed"])
-@pytest.mark.parametrize("example", long_except(ASSERTIONS.keys() - {"stalled_lease"}, ASSERTIONS))
+@pytest.mark.parametrize("example", sorted(ASSERTIONS.keys() - {"stalled_lease"}))  # That one builds etcd.
 def test_the_bug_fails_and_the_fix_is_valid(example: str, variant: str, tmp_path: Path) -> None:
-    require_example(example, variant)
+    require_example(example)
     shutil.copytree(EXAMPLES / example, tmp_path, dirs_exist_ok=True)
 
     results, output = results_of(tmp_path, "-k", f"[{variant}]")
@@ -85,7 +78,7 @@ def test_the_bug_fails_and_the_fix_is_valid(example: str, variant: str, tmp_path
 
 @pytest.mark.long
 def test_the_steps_of_the_guide_pass_until_they_reach_the_bug(tmp_path: Path) -> None:
-    require_example("sentinel_failover", "bug")
+    require_example("sentinel_failover")
     shutil.copytree(EXAMPLES / "sentinel_failover/node_modules", tmp_path / "node_modules")
     shutil.copy(EXAMPLES / "sentinel_failover/counter.js", tmp_path)
     write_files("docs/tutorials/your-application.md", tmp_path)
