@@ -32,6 +32,11 @@ def pages_with(marker: str) -> list[str]:
     return [page for page, text in PAGES.items() if f"<!-- {marker} -->" in text]
 
 
+def replayed_findings() -> dict[str, str]:
+    """Return the documented verdict of each finding that findings/README.md marks as replayed."""
+    return dict(re.findall(r"(?m)\((\w+)/README\.md\)[^|]*\| ([A-Z]+) \|.*\| yes \|$", PAGES["findings/README.md"]))
+
+
 def write_files(page: str, folder: Path) -> None:
     for name, content in re.findall(r"(?s)<!-- file: (\S+) -->\n```\w+\n(.*?)```", PAGES[page]):
         (folder / name).write_text(content)

@@ -66,26 +66,6 @@ jobs:
           name: fuzz-${{ matrix.nodes }}-nodes
           path: runs
 
-  examples:
-    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-    runs-on: ubuntu-24.04
-    timeout-minutes: 30
-    steps:
-      - uses: actions/checkout@v4
-        with:
-          persist-credentials: false
-      - uses: actions/setup-go@v5
-        with:
-          go-version: "1.26"
-          cache-dependency-path: "**/go.sum"
-      - uses: actions/setup-java@v4 # The runner already has Maven and rustup.
-        with:
-          distribution: temurin
-          java-version: "17"
-          cache: maven
-      - run: rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0
-      - run: .ci/examples
-
   macos:
     runs-on: macos-15
     timeout-minutes: 30

@@ -1,4 +1,4 @@
-"""The system configs in examples/ load, and their versions are locked. .ci/examples builds the servers."""
+"""The system configs in examples/ load, and their versions are locked. tests/acceptance builds the servers."""
 
 import re
 from xml.etree import ElementTree

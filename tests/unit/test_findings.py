@@ -10,7 +10,7 @@ from bench.runs import case_file
 from bench.runs.specs import Requirements
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from bench.systems.spec import SystemSpec
-from tests.docs import PAGES, ROOT
+from tests.docs import PAGES, ROOT, replayed_findings
 from tests.runs import marker_of
 
 FINDINGS = ROOT / "findings"
@@ -23,6 +23,11 @@ def test_the_list_has_one_row_for_each_folder() -> None:
     tables = PAGES["findings/README.md"].partition("## What has been searched")[0]
     listed = re.findall(r"(?m)^\| [^|]+ \| \[[^|]+?\]\((\w+)/README\.md\)", tables)
     assert sorted(listed) == sorted({file.parent.name for file in FILES})
+
+
+def test_a_finding_with_a_case_is_replayed_unless_the_list_says_why_not() -> None:
+    excused = re.findall(r"(?m)\((\w+)/README\.md\).*\| no: [^|]+\|$", PAGES["findings/README.md"])
+    assert sorted([*replayed_findings(), *excused]) == sorted([*CASES, *SCENARIOS])
 
 
 def test_the_files_have_uniform_names() -> None:
