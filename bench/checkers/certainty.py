@@ -31,7 +31,7 @@ def is_certain(violation: CheckResult, evidence: Evidence) -> bool:
 def _is_certain_crash(crash: CheckResult, evidence: Evidence) -> bool:
     """Return whether the crash is final: no later event of the run can excuse it as expected.
 
-    A pending request may still remove the node, and a disk fault explains a panic only once the process has exited.
+    A pending request may still remove the node, and file damage explains a panic only once the process has exited.
     """
     node = crash.nodes[0]
     at_s = crash.at_s or 0.0

@@ -1,4 +1,4 @@
-"""The lines of a node's log that report a panic, corruption or an I/O error."""
+"""The lines of a node's log that report a panic or corruption."""
 
 import re
 from collections.abc import Sequence
@@ -23,14 +23,6 @@ FAILED_ASSERTION = re.compile(
     r"(?i)assertion (.{0,1000} )?fail|AssertionError|fatal assertion|failed ?\w*assert|assert fail|\] check failed: "
     r"|invariant (fail|violat)"
 )
-IO_ERRORS = (
-    r"input/output error|i/o error|no space left|\b(eio|enospc)\b"  # C, Go, Python, Rust, Node.js, Erlang
-    r"|\b(os error|errno)[ =:]+(5|28)\b|storagefull"  # The number alone, and Rust
-    r"|syncfailedexception"  # Java
-    r"|disk (is )?full|sqlite_(ioerr|full)"  # SQLite, MySQL
-)
-"""EIO and ENOSPC, in lower case."""
-IO_ERROR = re.compile(IO_ERRORS, re.IGNORECASE)
 NO_SETTING = r"(?!(?i:true|false|on|off|yes|no|enabled|disabled)\s*($|[,;\"')}]|\s\w+[:=]))"
 PANICS = (
     rf"(?<![\w/.-])(?<! on )(panic|PANIC)(: |\": ?\"(?!\")){NO_SETTING}",  # Go, PostgreSQL
@@ -46,14 +38,12 @@ PANICS = (
 SUSPICIOUS = (
     r"(?i)(?<![\w/-])(?<!no )(?<!\b0 )corrupt(ed|ion)?(?![\w/=-]|\.[a-z]| check|\"?: ?(false|0)\b)",
     r"(?m)(^|\")AssertionError",
-    f"(?i){IO_ERRORS}",
 )
 """A node may repair corruption, and Python code may assert to reject a request, so these are only notes.
 Options such as --corrupt-check do not match."""
 KEYWORDS = re.compile(
     "pani|fatal|assert|invariant|check failed|exception in|data race|sanitizer|runtime error|corrupt"
     "|sigsegv|sigbus|signal 11|terminate called"
-    "|output error|i/o error|no space|eio|enospc|os error|errno|full|syncfailed|ioerr"
 )
 """Every built-in pattern contains one of these. Looking for them is far faster than the patterns."""
 ERROR = re.compile(r"(?i)\b(fatal|cannot|failed|\w*error|\w*exception)\b")
@@ -94,10 +84,6 @@ class LogMatch(NamedTuple):
         first = 0 if start < MAX_SHOWN_CHARS * 2 // 3 else start - MAX_SHOWN_CHARS // 3
         shown = self.match.string[first : first + MAX_SHOWN_CHARS].replace("\n", " ")
         return f"...{shown}" if first else shown
-
-    @property
-    def has_io_error(self) -> bool:
-        return IO_ERROR.search(self.match.string) is not None
 
     @property
     def message(self) -> str:

@@ -6,17 +6,27 @@ docs/reference/results.md lists the waivers for users.
 """
 
 import itertools
+import math
 from collections.abc import Callable
 from typing import Any, Literal, NamedTuple
 
-from bench.checkers.logs import BUG_LINES, FAILED_ASSERTION, IO_ERROR, PROGRAMMING_ERROR, LogPatterns, last_error
+from bench.checkers.logs import (
+    BUG_LINES,
+    FAILED_ASSERTION,
+    PROGRAMMING_ERROR,
+    VOLATILE,
+    LogPatterns,
+    last_error,
+    message_of,
+)
 from bench.checkers.notes import has_expected_log_line, recent_faults, recent_window_s
 from bench.core.analysis.membership import Membership
 from bench.core.analysis.other_clients import stop_requests, unrecorded_writes
-from bench.core.analysis.periods import Period, periods_of, process_start_s
+from bench.core.analysis.periods import Period, after_awake, periods_of, process_start_s
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
 from bench.core.timeline import (
+    DiskFailed,
     Exit,
     Logged,
     PortTaken,
@@ -24,13 +34,14 @@ from bench.core.timeline import (
     RequestEffect,
     ShutDown,
     StallOutcome,
+    Started,
     Stopped,
     UnrecordedRequest,
     value_digest,
 )
 from bench.core.verdict import CheckResult
 from bench.core.workload import KeyState
-from faults.kinds import ClockDrift, ClockJump, DamagedFile, DiskLoss, FailedFsync, Fault, FullDisk
+from faults.kinds import ClockDrift, ClockJump, DamagedFile, DiskLoss, Fault, Pause, SlowDisk
 
 LATE_LINES_S = 1.0
 """The last lines of a process may reach the bench this long after its exit."""
@@ -39,6 +50,8 @@ SHELL_OFFSET = 128
 """A shell reports a signal as this plus the signal's number."""
 BUG_STATUSES = ("hang", None, -7, -11, SHELL_OFFSET + 7, SHELL_OFFSET + 11)
 """A hang, an exception in a simulated node, SIGBUS and SIGSEGV."""
+HANG_S = 20.0
+"""A process that still exists this long after its panic has hung. Multiplied by the timeout scale."""
 EARLY_EXPIRY_S = 1.0
 """The tolerance for a key that expires early, because a node may round its time to live."""
 
@@ -64,6 +77,13 @@ class CrashEvent(NamedTuple):
     def output(self) -> str:
         printed = self.end.printed if isinstance(self.end, Exit) else ""
         return "\n".join([*(panic.line for panic in self.panics), printed])
+
+    @property
+    def last_error(self) -> str:
+        """The last panic, else the last error in the output, else the last line. Empty for a silent process."""
+        if self.panics:
+            return self.panics[-1].line
+        return last_error(self.output) or self.output.strip().rpartition("\n")[2]
 
 
 class Outage(NamedTuple):
@@ -128,31 +148,64 @@ def recent_fault_kinds(record: Exit | Logged, evidence: Evidence) -> list[str]:
 
 
 def _disk_error(crash: CrashEvent, evidence: Evidence) -> str:
-    """Return the excuse for an exit with an I/O error just after a full disk or a failed fsync hit the node, or ""."""
-    if not _is_deliberate_exit(crash) or not _names_io_error(crash, evidence):
+    """Return the excuse for a process that stopped just after the bench gave it an error or a short write, or "".
+
+    The node must still return: an exit of its next process is a crash, and a failed recovery check is an outage.
+    """
+    error = _recent_disk_error(crash, evidence)
+    if error is None or not _stops_in_order(crash, evidence):
         return ""
-    if FAILED_ASSERTION.search(crash.output) or PROGRAMMING_ERROR.search(crash.output):
-        return ""
-    for period in _faults_that_hit(crash, evidence):
-        # Only a process that has run during the fault may still fail after it.
-        has_run = process_start_s(crash.record, evidence) < period.until_s
-        is_recent = crash.began_s <= period.until_s + recent_window_s(evidence)
-        if isinstance(period.fault, FullDisk | FailedFsync) and has_run and is_recent:
-            return f"{crash.node} exited after {period.kind}"
-    return ""
+    excuse = f"{crash.node} stopped after {error.kind}"
+    if not _has_recovered(crash, evidence):
+        excuse += ", but no recovery phase has shown that it returns"
+    if line := crash.last_error:
+        excuse += f"; its last error: {VOLATILE.sub('#', message_of(line))}"  # Reports count equal excuses.
+    return excuse
 
 
-def _names_io_error(crash: CrashEvent, evidence: Evidence) -> bool:
-    """Return whether a panic's message, or the last output before an exit, has an I/O error."""
+def _recent_disk_error(crash: CrashEvent, evidence: Evidence) -> DiskFailed | None:
+    """Return the last injected disk error of the crashed process, or None if it had none just before the crash."""
     record = crash.record
-    errors = [line for line in evidence.records(Logged) if line.node == crash.node and line.has_io_error]
-    errors = [line for line in errors if line.at_s <= record.at_s + LATE_LINES_S]
-    if isinstance(record, Logged):
-        # Rust and Java name the cause on a later line, and Go repeats a logged panic without it.
-        return any(line.at_s >= record.at_s - (LATE_LINES_S if line.panic else 0) for line in errors)
-    # A crash report can take seconds, and push the error out of the output that an exit keeps.
-    since_s = crash.began_s - recent_window_s(evidence)
-    return any(line.at_s >= since_s for line in errors) or IO_ERROR.search(record.printed) is not None
+    started_s = process_start_s(record, evidence)
+    of_node = (error for error in evidence.records(DiskFailed) if error.node == crash.node)
+    errors = [error for error in of_node if started_s <= error.at_s <= record.at_s]
+    if not errors:
+        return None
+    failed_s = crash.began_s if isinstance(record, Exit) else record.at_s  # A crash report can take seconds.
+    due_s = _after_running(crash.node, errors[-1].at_s, recent_window_s(evidence), evidence)
+    return errors[-1] if failed_s <= due_s else None
+
+
+def _after_running(node: str, since_s: float, seconds: float, evidence: Evidence) -> float:
+    """Return the time by which the node has had `seconds` to act, despite pauses and a slow disk."""
+    due_s = after_awake(evidence.timeline, since_s, seconds)
+    for period in periods_of(evidence, Pause, SlowDisk, node=node):
+        if period.overlaps(since_s, due_s):
+            is_pause = isinstance(period.fault, Pause)
+            due_s += period.until_s - max(since_s, period.since_s) if is_pause else period.delay_s
+    return due_s
+
+
+def _stops_in_order(crash: CrashEvent, evidence: Evidence) -> bool:
+    """Return whether the process has ended without a hang or a memory error, or may yet turn out to have done so."""
+    ended_s = crash.end.at_s if crash.end else math.inf
+    if any(crash.began_s < recovery.at_s <= ended_s for recovery in evidence.records(RecoveryFinished)):
+        return False  # It has outlived its panic.
+    if crash.end is not None:
+        hung_s = _after_running(crash.node, crash.began_s, HANG_S * evidence.settings.wait_factor, evidence)
+        return ended_s <= hung_s and _is_deliberate_exit(crash)
+    # An exit during a disk fault is recorded only when that fault ends, so a run in progress has just the panic.
+    has_ended = any(stop.node == crash.node and stop.at_s >= crash.began_s for stop in evidence.records(Stopped))
+    has_survived = has_ended or has_served(crash.node, crash.began_s + recent_window_s(evidence), math.inf, evidence)
+    return not has_survived and not BUG_LINES.search(crash.output)
+
+
+def _has_recovered(crash: CrashEvent, evidence: Evidence) -> bool:
+    """Return whether the node has restarted since the crash, and a recovery phase has then passed."""
+    passed_s = max((ended.at_s for ended in evidence.records(RecoveryFinished) if not ended.stall), default=0.0)
+    return any(
+        start.node == crash.node and crash.began_s <= start.at_s < passed_s for start in evidence.records(Started)
+    )
 
 
 def _damaged_files(crash: CrashEvent, evidence: Evidence) -> str:

@@ -144,6 +144,12 @@ class FaultEnded(Record, frozen=True):
     """None if the fault does not count its hits."""
 
 
+class DiskFailed(NodeRecord, frozen=True):
+    """An error or a short write that a fault of this `kind` gave a node's process. Rapid repeats are left out."""
+
+    kind: str
+
+
 class UnsyncedDataLost(NodeRecord, frozen=True):
     """The record of the unsynced writes that a live node lost in an injected power loss."""
 
@@ -471,15 +477,13 @@ class Converged(Record, frozen=True):
 
 
 class Logged(NodeRecord, frozen=True):
-    """A node's log line that reports a panic, corruption or an I/O error, or matches an `expected` pattern."""
+    """A node's log line that reports a panic or corruption, or matches an `expected` pattern."""
 
     line: str
     panic: str = ""
     """For a panic, a failed assertion or a sanitizer's report: a regular expression for its message."""
     matches: tuple[str, ...] = ()
     """The patterns of `expected` that the whole line matches."""
-    has_io_error: bool = False
-    """Whether the whole line names EIO or ENOSPC."""
 
     @property
     def phrase(self) -> str:
@@ -750,6 +754,7 @@ FREQUENT = (
     LinksUsed,
     StateDigest,
     Logged,
+    DiskFailed,
     UnrecordedRequest,
     UnrecordedResponse,
     AddressDiscovered,

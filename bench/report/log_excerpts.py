@@ -170,7 +170,7 @@ def _pattern(message: str) -> str:
 
 
 def _severity(message: str, pattern: str) -> int:
-    """Return 4 for a panic or a disk error, 3 for an error, 2 for a warning, 1 for a network error, and else 0."""
+    """Return 4 for a panic or corruption, 3 for an error, 2 for a warning, 1 for a network error, and else 0."""
     if LogPatterns().search(message):
         return 4
     if not ERROR.search(pattern) and not WARNING.search(pattern):

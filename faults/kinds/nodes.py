@@ -361,6 +361,7 @@ class SlowDisk(DiskFault, frozen=True):
 class FullDisk(DiskFault, frozen=True):
     """A full disk: each call that needs more space in the node's data folder fails with ENOSPC, until the fault ends.
 
+    As on a real disk, the first write that does not fit is usually cut short, without an error.
     Overwriting allocated space still works. A node that exits is started when the fault ends. Needs ``full_disk``.
     Unless the test has declared that need, the fault first restarts a real node, to intercept its writes.
 

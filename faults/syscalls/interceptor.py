@@ -122,6 +122,8 @@ class SyscallInterceptor:
         """Extra latency of each fsync and synchronous write."""
         self.fails_next = False
         """Whether the next fsync or synchronous write fails with EIO."""
+        self.on_disk_error: Callable[[str], None] = lambda kind: None
+        """Called with "full_disk" or "failed_fsync", before the program gets an error or a short write."""
         self.stops_after_exec = False
         """Whether each exec ends with SIGSTOP. That needs `seccomp.can_stop_after_call`, and a caller that resumes."""
         self.admits: Callable[[int], bool] = lambda port: True
@@ -243,6 +245,7 @@ class SyscallInterceptor:
     def _handle(self, call: Syscall) -> None:
         if self.space is not None and self.space.refuses(call):
             self.hits["full"] += 1
+            self.on_disk_error("full_disk")
             written = self.space.write_what_fits(call)
             if written:
                 call.skip(written)
@@ -398,6 +401,7 @@ class SyscallInterceptor:
             self._aio_errors.inject(call, requests[0], errno.EIO)
             self.fails_next = False
             self.hits["failed"] += 1
+            self.on_disk_error("failed_fsync")
             self._allow(call)
         elif all(request.flags & RWF_NOWAIT for request in requests):
             # A delay would stall an event loop. The program repeats these requests in a thread that may block.
@@ -411,6 +415,7 @@ class SyscallInterceptor:
         # Count first: a client can see the failure, and end the fault, before this thread runs again.
         self.fails_next = False
         self.hits["failed"] += 1
+        self.on_disk_error("failed_fsync")
         was_delivered = call.respond(errno.EIO)
         if not was_delivered:  # An interrupted call is restarted.
             self.fails_next = True

@@ -31,7 +31,7 @@ from bench.core.case import Plan
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Operation, Outcome, Request, Response
 from bench.core.status import DEFAULT_KEY, UNKNOWN_ROLE, NodeStatus, to_record
-from bench.core.timeline import BenchStalled, Exited, Killed, Ready, ShutDown, Started, StartSuppressed
+from bench.core.timeline import BenchStalled, DiskFailed, Exited, Killed, Ready, ShutDown, Started, StartSuppressed
 from bench.core.workload import ClientState, Rate
 from bench.runs import runner
 from bench.systems.spec import SystemSpec
@@ -81,6 +81,7 @@ class ModelBackend(Backend):
         self.engine = Engine(plan.seed)
         self._stalled_s = 0.0
         self.system = System(design, plan.nodes, plan.settings.deadline_s, self._on_exit)
+        self.system.on_failed_fsync = lambda node: self.timeline.record(DiskFailed(self.now_s, node, "failed_fsync"))
         self._links = _Links(plan.nodes, self.engine)
         self.links = self._links
         self.processes = _Processes(plan, self)

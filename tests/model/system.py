@@ -45,7 +45,7 @@ class Bug(StrEnum):
     NEVER_REJOINS = auto()
     FLAPS = auto()
     EXITS = auto()
-    ABORTS = auto()
+    SEGFAULTS = auto()
     DEAD_SHARD = auto()
     WRONG_VIEW = auto()
 
@@ -128,6 +128,7 @@ class System:
         self._bug = design.bug
         self._deadline_s = deadline_s
         self._on_exit = on_exit
+        self.on_failed_fsync: Callable[[str], None] = lambda _: None
         self._now_s = 0.0
         self._data: dict[str, Version] = {}
         self.nodes = {name: Node(copy=self._data) for name in names}
@@ -259,7 +260,7 @@ class System:
             case Bug.DEAD_SHARD:
                 self._shards[list(self.nodes).index(victim) % SHARDS].is_dead = True
                 self._misbehave("a shard is dead")
-            case Bug.EXITS | Bug.ABORTS if not self._effects:
+            case Bug.EXITS | Bug.SEGFAULTS if not self._effects:
                 running = (name for name in (victim, *self.nodes) if self.nodes[name].runs)
                 for name in itertools.islice(running, 1):
                     self._crash(name)
@@ -271,8 +272,8 @@ class System:
 
     def _crash(self, name: str) -> None:
         self._misbehave(f"{name} crashed")
-        if self._bug is Bug.ABORTS:
-            self._on_exit(name, -signal.SIGABRT, "store: log.c:12: append: Assertion `next == stored' failed.")
+        if self._bug is Bug.SEGFAULTS:
+            self._on_exit(name, -signal.SIGSEGV, "cannot sync the log: Input/output error")
         else:
             self._on_exit(name, 0, "the main loop has ended")
 
@@ -339,10 +340,11 @@ class System:
         if not (node.fsync_fails and node.is_up):
             return
         node.fsync_fails = False
-        if self._bug in (Bug.EXITS, Bug.ABORTS):
+        self.on_failed_fsync(name)
+        if self._bug is Bug.SEGFAULTS:
             self._crash(name)
-        else:
-            self._on_exit(name, 1, "cannot sync the log: Input/output error")
+        else:  # A stop is correct, whatever the node calls it.
+            self._on_exit(name, -signal.SIGABRT, "Fatal assertion 50853")
 
     def read(self, name: str, key: str) -> Version:
         """Return the newest version according to a running node. Raises UnavailableError."""

@@ -17,6 +17,9 @@ def other_client(client: OtherClient) -> Noise:
 
 
 OUTAGES = {
+    "a node that has stopped at a disk error never rejoins": Experiment(
+        Design(Shape.FORWARDING, bug=Bug.NEVER_REJOINS), (Step(FaultKind.FAIL_FSYNC, "n3", deadlines=0.5),)
+    ),
     "a healthy node exits at a disk error just after the outage": Experiment(
         Design(Shape.LEADERLESS, bug=Bug.NEEDS_EVERY_NODE),
         (Step(FaultKind.PAUSE, "n1"), Step(FaultKind.FAIL_FSYNC, "n3", deadlines=0.5)),
@@ -51,8 +54,8 @@ OUTAGES = {
     ),
 }
 CRASHES = {
-    "an assertion fails during a disk fault": Experiment(
-        Design(Shape.FORWARDING, bug=Bug.ABORTS), (Step(FaultKind.FAIL_FSYNC, "n3", deadlines=0.05),)
+    "the handler of a disk error dies of SIGSEGV": Experiment(
+        Design(Shape.FORWARDING, bug=Bug.SEGFAULTS), (Step(FaultKind.FAIL_FSYNC, "n3", deadlines=0.05),)
     ),
 }
 PROOFS = {

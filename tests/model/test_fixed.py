@@ -31,7 +31,7 @@ STEPS: dict[Bug, tuple[Step, ...]] = {
     Bug.NEEDS_EVERY_NODE: (LOAD, Wait(0.5), ISOLATE, Wait(3.5), Heal()),
     Bug.STALE_READS: (ISOLATE, Wait(0.5), WRITE, Wait(0.2), READ),
     Bug.LOSES_WRITES: (WRITE, Wait(0.2), Inject(Kill("n3")), Wait(0.5)),
-    Bug.ABORTS: (Inject(FailedFsync("n3")), WRITE, Wait(0.2), Heal()),
+    Bug.SEGFAULTS: (Inject(FailedFsync("n3")), WRITE, Wait(0.2), Heal()),
 }
 
 

@@ -69,7 +69,7 @@ class ErrorScanner:
         if found.message not in recent and len(recent) < MAX_MESSAGES:
             recent[found.message] = now_s
             panic = found.pattern if found.is_panic else ""
-            self._timeline.record(Logged(now_s, node, found.excerpt, panic, found.expected, found.has_io_error))
+            self._timeline.record(Logged(now_s, node, found.excerpt, panic, found.expected))
 
 
 def reports_received_snapshot(line: str) -> bool:

@@ -1,12 +1,13 @@
 """One live node across restarts: its process, its version and its disk. Each start is an *incarnation*."""
 
+import math
 import signal
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from bench.backends.live.log import EXIT_LINES, last_lines, parse_line
+from bench.backends.live.log import EXIT_LINES, REPEAT_S, last_lines, parse_line
 from bench.backends.live.ports import listening_program
 from bench.backends.live.program import LiveProgram
 from bench.backends.live.state import LiveState
@@ -14,6 +15,7 @@ from bench.backends.live.versions import Footprint
 from bench.checkers.majorities import DYING_S
 from bench.core.errors import DidNotStartError
 from bench.core.timeline import (
+    DiskFailed,
     Exit,
     Exited,
     Killed,
@@ -53,6 +55,7 @@ class LiveNode(LiveProgram):
         self.plan = replace(plan, synced=self.synced, watcher=self.watcher)
         self.disk_hits = Counter[str]()
         """`SyscallInterceptor.hits` of all incarnations."""
+        self._disk_error_s = -math.inf
         self._is_first_start = True
         self._is_port_taken = False
         self._footprint: Footprint | None = None
@@ -186,6 +189,7 @@ class LiveNode(LiveProgram):
         self._is_port_taken = False
         self._exited_s = None
         self._ending_signal = None
+        self._disk_error_s = -math.inf
         self._check_ports()
         has_clients = self.name not in self._system.definition.without_clients
         self._timeline.record(Started(self._timeline.clock(), self.name, self.plan.role, has_clients))
@@ -194,6 +198,7 @@ class LiveNode(LiveProgram):
         )
         if interceptor := self.interceptor:
             interceptor.hits = self.disk_hits
+            interceptor.on_disk_error = self._record_disk_error
         self.enforce_on_disk(HEALTHY, self.faults)
 
     def note_version(self) -> None:
@@ -278,6 +283,12 @@ class LiveNode(LiveProgram):
         """Treat the node's files as fsynced, so that they survive a power loss, if this machine can inject one."""
         if "interceptor" not in host.LACKS:
             self.synced.assume_synced()
+
+    def _record_disk_error(self, kind: str) -> None:
+        now_s = self._timeline.clock()
+        if now_s >= self._disk_error_s + REPEAT_S:  # A node may retry in a tight loop.
+            self._disk_error_s = now_s
+            self._timeline.record(DiskFailed(now_s, self.name, kind))
 
     def enforce_on_disk(self, previous: NodeState, state: NodeState) -> None:
         """Make the disk full, slow, failing at its next fsync, or healthy again, as `state` requires."""

@@ -29,4 +29,4 @@ def scanned(records: Iterable[Record], expected: tuple[Expected, ...]) -> Iterat
             yield record
         elif found := LogPatterns().search(record.line, [entry.log for entry in expected if entry.log]):
             panic = found.pattern if found.is_panic else ""
-            yield Logged(record.at_s, record.node, record.line, panic, found.expected, found.has_io_error)
+            yield Logged(record.at_s, record.node, record.line, panic, found.expected)

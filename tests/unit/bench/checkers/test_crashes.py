@@ -13,6 +13,7 @@ from bench.core.operations import Invoke, Leave, Operation, Outcome, Response
 from bench.core.timeline import (
     ApplicationStarted,
     BenchFailed,
+    DiskFailed,
     Exited,
     Killed,
     Logged,
@@ -40,7 +41,7 @@ def stop(status: int, *, forced: bool = False) -> list[Record]:
 
 EXIT, SEGFAULT = Exited(20, "n1", 1), Exited(20, "n1", -11)
 PANIC, RACE = Logged(19.9, "n1", 'panic: cannot write "wal[17]": ENOSPC'), Logged(19.9, "n1", "WARNING: DATA RACE")
-NO_SPACE = Logged(19.95, "n1", "no space left on device")
+NO_SPACE = DiskFailed(19, "n1", "full_disk")
 FULL = [*active(FullDisk("n1"), 18, 19), NO_SPACE]
 CRASH_AND_TWIN: dict[str, tuple[list[Record], list[Record]]] = {
     "an exit with status 0": ([Exited(20, "n1", 0)], [Killed(20, "n1")]),

@@ -11,6 +11,7 @@ from bench.checkers.waivers import WAIVERS
 from bench.core.evidence import Evidence
 from bench.core.operations import Leave, Operation, Outcome, Request, Response
 from bench.core.timeline import (
+    DiskFailed,
     Evicted,
     Exited,
     FileDamaged,
@@ -36,7 +37,6 @@ from bench.runs.checking import check_all, run_unguarded
 from bench.workloads.key_value import CLIENTS
 from bench.workloads.key_value.requests import MISMATCH, Cas, Freshness, Get, Put
 from faults.kinds import ClockJump, DamagedFile, DiskLoss, FailedFsync, FullDisk, Pause
-from faults.kinds.mechanisms import Hits
 from tests.unit.bench.checkers.expectations import entries, scanned
 from tests.unit.bench.records import NODES, active, in_order
 
@@ -107,7 +107,8 @@ SEGFAULT = exit_after(EIO, -11)
 KILL = Killed(20, "n1")
 PANIC = Logged(19.9, "n1", "panic: oops")
 IO_PANIC = Logged(19.8, "n1", f"panic: {EIO}")
-FSYNC = active(FailedFsync("n1"), 18, 19)
+FSYNC = [*active(FailedFsync("n1"), 1), DiskFailed(18, "n1", "failed_fsync")]
+OLD_ERROR = DiskFailed(8, "n1", "full_disk")
 DAMAGE = active(DamagedFile("n1"), 1, 2)
 PAUSE = active(Pause("n1"), 9, 19)
 ANNOUNCEMENT = Logged(11, "n1", "help")
@@ -125,12 +126,12 @@ APPLIES = {
     "declared outage: its length and its fault": run(*PAUSE, *stall(), entry="outage = 41, fault = 'pause'"),
     "declared outage: its line": run(ANNOUNCEMENT, *stall(), entry="outage = 'any', log = 'help', until = 'restart'"),
     "shared key: a pattern": run(KeysShared(1, ("k*",)), *read(None)),
-    "disk error: a failed fsync": run(*FSYNC, IO_EXIT),
-    "disk error: a start on a full disk": run(*active(FullDisk("n1"), 10), Started(19, "n1"), IO_EXIT),
-    "disk error: a panic": run(*FSYNC, IO_PANIC, EXIT),
+    "disk error: a silent exit": run(*FSYNC, EXIT),
+    "disk error: an assertion": run(*FSYNC, Logged(19.9, "n1", "Fatal assertion"), exit_after("", -6)),
     "disk error: a panic in two forms, and a kill": run(*FSYNC, IO_PANIC, PANIC, KILL),
-    "disk error: a panic whose cause follows": run(*FSYNC, PANIC, Logged(19.91, "n1", EIO), EXIT),
-    "disk error: a long crash report": run(*FSYNC, Logged(18, "n1", EIO), EXIT),
+    "disk error: a long crash report": run(*FSYNC, PANIC, Exited(30, "n1", 2)),
+    "disk error: a pause before the exit": run(OLD_ERROR, *PAUSE, EXIT),
+    "disk error: a panic whose exit is not recorded yet": run(*FSYNC, IO_PANIC, members(60, *NODES)),
     "damaged files: a panic": run(*DAMAGE, PANIC, EXIT),
     "damaged files: a lost file": run(*active(DiskLoss("n1", without="log"), 1, 2), EXIT),
     "damaged node: the others serve": run(
@@ -186,25 +187,15 @@ NEAR_MISSES = {
     ),
     "shared key: another key": run(KeysShared(1, ("other",)), *read(None)),
     "disk error: another kind of fault": run(*PAUSE, IO_EXIT),
-    "disk error: another node's fault": run(*active(FailedFsync("n2"), 18), IO_EXIT),
-    "disk error: a fault that missed": run(*active(FailedFsync("n1"), 18, 19, Hits(0, "call")), IO_EXIT),
-    "disk error: a later fault": run(*active(FailedFsync("n1"), 21), IO_EXIT),
-    "disk error: an old fault": run(*active(FailedFsync("n1"), 1, 2), IO_EXIT),
+    "disk error: another node's": run(DiskFailed(18, "n2", "full_disk"), IO_EXIT),
+    "disk error: a fault that gave no error": run(*active(FailedFsync("n1"), 18), IO_EXIT),
+    "disk error: a later one": run(DiskFailed(21, "n1", "full_disk"), IO_EXIT),
+    "disk error: an old one of an active fault": run(*active(FullDisk("n1"), 1), OLD_ERROR, IO_EXIT),
     "disk error: a later process": run(*FSYNC, Started(19.5, "n1"), IO_EXIT),
-    "disk error: another error": run(*FSYNC, Logged(19.9, "n1", "the log is corrupt"), EXIT),
-    "disk error: another node's error": run(*FSYNC, Logged(19.9, "n2", EIO), EXIT),
-    "disk error: a later error": run(*FSYNC, EXIT, Logged(30, "n1", EIO)),
-    "disk error: an old error": run(*FSYNC, Logged(3, "n1", EIO), EXIT),
-    "disk error: another panic after the error": run(*FSYNC, Logged(19.8, "n1", EIO), PANIC, KILL),
-    "disk error: a panic that the node survives": run(*FSYNC, IO_PANIC),
-    "disk error: an assertion of C": run(*FSYNC, exit_after(f"{EIO}\nAssertion `a == b' failed.", -6)),
-    "disk error: an assertion of Python": run(*FSYNC, exit_after(f"{EIO}\nAssertionError")),
-    "disk error: an assertion of Rust": run(*FSYNC, exit_after(f"{EIO}\nassertion failed: a == b")),
-    "disk error: an assertion of PostgreSQL": run(*FSYNC, exit_after(f'{EIO}\nTRAP: FailedAssertion("a")', -6)),
-    "disk error: an assertion of Ceph": run(*FSYNC, exit_after(f"{EIO}\nFAILED ceph_assert(a)", -6)),
-    "disk error: an assertion of Redpanda": run(*FSYNC, exit_after(f"{EIO}\nAssert failure: (log.cc:7) 'a'", -4)),
-    "disk error: an unset variable": run(*FSYNC, exit_after(f"{EIO}\nUnboundLocalError: offset")),
-    "disk error: a bug in the handler": run(*FSYNC, exit_after(f"{EIO}\nKeyError: 7")),
+    "disk error: a panic, and then service": run(*FSYNC, IO_PANIC, sent(30, Put("k", "1"))),
+    "disk error: a panic, and no restart": run(*FSYNC, IO_PANIC, RecoveryFinished(21, 20), Killed(22, "n1")),
+    "disk error: a panic, and a hang": run(*FSYNC, IO_PANIC, Killed(60, "n1")),
+    "disk error: a caught SIGSEGV": run(*FSYNC, Logged(19, "n1", "#  SIGSEGV (0xb) at pc=0x7f"), exit_after("", -6)),
     "disk error: a runtime error": run(*FSYNC, exit_after(f"{EIO}\nruntime error: index out of range")),
     "disk error: SIGSEGV": run(*FSYNC, SEGFAULT),
     "disk error: a hang": run(*FSYNC, ShutDown(20, "n1", -9, EIO, forced=True)),
@@ -289,23 +280,18 @@ def test_a_near_miss_fails_the_run(name: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "line",
+    ("later", "caveat"),
     [
-        "fsync: Input/output error",
-        "write /data/wal: no space left on device",
-        "java.io.SyncFailedException: sync failed",
-        "Error: Os { code: 28, kind: StorageFull }",
-        "OSError: [Errno 28] No space left on device",
-        "sqlite3.OperationalError: disk I/O error",
-        "database or disk is full",
-        "cannot save: [Errno 28] short write",
-        "{badmatch,{error,enospc}}",
+        ([Started(21, "n1"), RecoveryFinished(23, 22)], ""),
+        ([Started(21, "n1")], ", but no recovery phase has shown that it returns"),
     ],
 )
-def test_each_runtime_can_name_the_error_of_its_disk(line: str) -> None:
-    assert count_waivers(check(run(*FSYNC, Logged(19.9, "n1", line), EXIT))) == {
-        "disk error: n1 exited after failed_fsync": 1
-    }
+def test_the_waiver_of_a_disk_error_quotes_the_node_and_admits_an_unchecked_recovery(
+    later: list[Record], caveat: str
+) -> None:
+    waivers = count_waivers(check(run(*FSYNC, exit_after(f"12:00:01 {EIO}\nbye"), *later)))
+
+    assert waivers == {f"disk error: n1 stopped after failed_fsync{caveat}; its last error: # {EIO}": 1}
 
 
 @pytest.mark.parametrize(
