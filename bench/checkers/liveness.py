@@ -584,16 +584,19 @@ def _outage(
     faults = sorted({period.kind for period in active})
     rule = f"{kind} during {listed(faults)}" if faults else kind
     signature = FailureSignature(kind)
+    hang_end_s = -math.inf
     for period in active:
         if _is_hung(period, evidence.settings) and period.target == _leader_at(period.since_s, evidence):
             rule = "the leader's disk hung"
             signature = FailureSignature(kind, f"while {rule}")
             reason += f", while the disk of the leader {period.target} hung"
+            hang_end_s = period.until_s + period.delay_s  # Healing does not release an fsync that is waiting.
             break
     notes = () if has_ended else (NEVER_ENDED,)
     result = CheckResult(CHECK, Verdict.OUTAGE, reason, due_s, rule=rule, notes=notes, signature=signature)
     result = replace(result, nodes=nodes, since_s=since_s, operations=cite(failed))
-    return Outage(result, lasted_s if has_ended else math.inf)
+    is_during_hang = since_s + lasted_s <= hang_end_s + evidence.settings.deadline_s
+    return Outage(result, lasted_s if has_ended else math.inf, is_leader_disk_hang=is_during_hang)
 
 
 def _active_throughout(since_s: float, due_s: float, evidence: Evidence) -> list[Period]:

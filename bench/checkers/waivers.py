@@ -24,7 +24,7 @@ from bench.core.analysis.membership import Membership
 from bench.core.analysis.other_clients import stop_requests, unrecorded_writes
 from bench.core.analysis.periods import Period, after_awake, periods_of, process_start_s
 from bench.core.evidence import Evidence
-from bench.core.expected import Expected
+from bench.core.expected import LEADER_DISK_HANG, Expected
 from bench.core.timeline import (
     DiskFailed,
     Exit,
@@ -94,6 +94,8 @@ class Outage(NamedTuple):
     """Infinite if it did not end by itself."""
     recovery: RecoveryFinished | None = None
     """The recovery phase that stalled on this outage, if any."""
+    is_leader_disk_hang: bool = False
+    """Whether the leader's disk hung, and the outage outlasted that hang by one deadline at most."""
 
     @property
     def since_s(self) -> float:
@@ -345,6 +347,8 @@ def _has_logged(entry: Expected, exited: Exit, evidence: Evidence) -> bool:
 
 def _declared_outage(outage: Outage, evidence: Evidence) -> str:
     kinds = [period.kind for period in recent_faults(evidence, (), outage.since_s, outage.due_s)]
+    if outage.is_leader_disk_hang:
+        kinds.append(LEADER_DISK_HANG)
     recovery = outage.recovery
     for entry in evidence.expected:
         if entry.outage != "any" and outage.lasted_s > (entry.outage or 0):

@@ -13,6 +13,8 @@ from bench.core.capabilities import NOT_LIVE
 from faults.errors import UserError, require_known
 from faults.kinds import KINDS
 
+LEADER_DISK_HANG = "leader_disk_hang"
+
 
 class Expected(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """A rule that declares an exit, outage or log line to be by design. An event must match all fields that are set."""
@@ -24,7 +26,8 @@ class Expected(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
     log: str = ""
     """A regular expression for a line of the log. With `exit` or `outage`, it is the line that announces the event."""
     fault: str = ""
-    """A kind of fault, such as `"shutdown"`, that must be active or have just ended."""
+    """A kind of fault, such as `"shutdown"`, that must be active or have just ended. `"leader_disk_hang"` is
+    narrower than `"slow_disk"`: it matches only an outage that lasts while the leader's disk hangs."""
     until: Literal["service", "restart"] = "service"
     """How long a match of `log` applies: until its node serves again, or until it restarts. Use `"restart"` if a broken
     node still forwards requests.
@@ -35,7 +38,7 @@ class Expected(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
             raise UserError("an entry has both exit and outage; make it two entries")
         if self.exit is None and self.outage is None and not self.log:
             raise UserError('an entry needs exit, outage or log, as in { exit = 1, fault = "shutdown" }')
-        if self.fault:
+        if self.fault and not (self.outage and self.fault == LEADER_DISK_HANG):
             require_known("fault", self.fault, [kind for kind in KINDS if kind not in NOT_LIVE])
         require_pattern(self.log)
 
