@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from bench.checkers.fault_coverage import bypass_reason
 from bench.checkers.preconditions import precondition_of
-from bench.checkers.suspects import LOSSES, serving_node_notes, signature_of, without_unrelated_faults
+from bench.checkers.suspects import LOSSES, OLD_READS, serving_node_notes, signature_of, without_unrelated_faults
 from bench.core.analysis.periods import (
     Period,
     active_faults,
@@ -34,6 +34,7 @@ from bench.core.timeline import (
     RoundEnded,
     StallOutcome,
     Started,
+    Status,
     Triggered,
     UnsyncedDataLost,
 )
@@ -191,6 +192,7 @@ def with_notes(result: CheckResult, evidence: Evidence) -> CheckResult:
     at_s = evidence.end_s if result.at_s is None else result.at_s
     suspects = without_unrelated_faults(result, evidence)
     notes = (
+        *_known_behaviour_notes(result, evidence),
         *serving_node_notes(result, evidence),
         *_recent_fault_notes(result, suspects, since_s, at_s)[:MAX_FAULT_NOTES],
         *_earlier_fault_notes(result, suspects, at_s),
@@ -220,6 +222,16 @@ def causes_since_s(result: CheckResult, evidence: Evidence) -> float:
     own_stops = (period for period in periods_of(evidence, Stop) if period.target in result.nodes)
     stops = [period for period in own_stops if recent_since_s <= period.until_s <= shown_s]
     return min(since_s, stops[-1].since_s) if stops else since_s
+
+
+def _known_behaviour_notes(result: CheckResult, evidence: Evidence) -> Iterator[str]:
+    """Yield a note if declared asynchronous replication can explain the violation, unless one node led throughout."""
+    if evidence.guarantees.get("synchronous_replication") != "false":
+        return
+    leaders = {status.node for status in evidence.records(Status) if status.role == "Leader"}
+    if len(leaders) != 1 and result.anomaly in (*LOSSES, *OLD_READS):
+        effect = "lose acknowledged writes" if result.anomaly in LOSSES else "cause stale reads"
+        yield f"known behaviour: this system's replication is asynchronous, so a failover can {effect}"
 
 
 def _recent_fault_notes(result: CheckResult, evidence: Evidence, since_s: float, at_s: float) -> list[str]:

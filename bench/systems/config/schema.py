@@ -58,6 +58,7 @@ GUARANTEES = {
     "role_and_term": ("separate", "atomic"),
     "persisted_terms": ("led", "all"),
     "removed_nodes": ("may-exit", "keep-running"),
+    "synchronous_replication": ("true", "false"),
     "by_design": ("undecided", "nothing-else"),
 }
 """The keys by which a system config states its claims, with their values. A key may also name an option: "{level}"."""
@@ -358,6 +359,9 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
     consistency: str = ""
     """Set this to `"linearizable-writes"` if writes are linearizable but reads may be stale, or to `"eventual"` if the
     replicas only converge eventually. Without this key, reads and writes of keys must be linearizable."""
+    synchronous_replication: str = ""
+    """Set this to `"false"` if a primary acknowledges writes before its replicas have them. A lost write or a stale
+    read is still INVALID, but its report says that this is known behaviour."""
     deletes: str = ""
     """Set this to `"strict"` if the system refuses to delete a missing key. Without this key, it may also acknowledge
     such a request."""

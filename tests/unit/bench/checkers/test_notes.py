@@ -25,9 +25,11 @@ from bench.core.timeline import (
     PortTaken,
     Record,
     RoundEnded,
+    Status,
 )
-from bench.core.verdict import Check, CheckResult, OperationRef, Verdict
+from bench.core.verdict import Anomaly, Check, CheckResult, OperationRef, Verdict
 from bench.runs.checking import check_all
+from bench.systems.spec import SystemSpec
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.kinds import (
@@ -228,3 +230,25 @@ def test_a_violation_after_a_disk_loss_stays_invalid(check: Check, loss: DiskLos
     (result,) = check_all([check], Evidence(HISTORY, TRACES, tuple(active(loss, 3, 3))))
     assert result.verdict is Verdict.INVALID
     assert any(f"at 3.0000 n3 was {loss.state}" in note for note in result.notes)
+
+
+@pytest.mark.parametrize(
+    ("system", "anomaly", "successor", "is_known"),
+    [
+        ("redis", Anomaly.LOST_WRITE, "n2", True),
+        ("redis", Anomaly.LOST_WRITE, "n1", False),
+        ("redis", Anomaly.CORRUPT_READ, "n2", False),
+        ("patroni", Anomaly.LOST_WRITE, "n2", True),
+        ("patroni@synchronous=true", Anomaly.LOST_WRITE, "n2", False),
+    ],
+)
+def test_only_a_loss_at_an_asynchronous_failover_is_known_behaviour(
+    system: str, anomaly: Anomaly, successor: str, is_known: bool
+) -> None:
+    leaders = (Status(1, "n1", 1, "Leader", None), Status(5, successor, 5, "Leader", None))
+    evidence = Evidence((), {}, leaders, guarantees=SystemSpec.parse(system).definition.guarantees)
+
+    result = with_notes(CheckResult("check", Verdict.INVALID, "", 9, anomaly=anomaly), evidence)
+
+    assert result.verdict is Verdict.INVALID
+    assert any(note.startswith("known behaviour") for note in result.notes) == is_known
