@@ -533,6 +533,20 @@ def test_the_others_must_serve_while_a_disk_hangs(node: str, rule: str) -> None:
 
 
 @pytest.mark.parametrize(
+    ("node", "healed_s", "served_s", "is_waived"), [("n1", 19, 20, True), ("n3", 19, 20, False), ("n1", 3, 29, False)]
+)
+def test_a_declared_hang_of_the_leaders_disk_covers_no_other_outage(
+    node: str, healed_s: int, served_s: int, is_waived: bool
+) -> None:
+    timeline = Status(0.5, "n1", 0.5, "Leader", 1), *active(SlowDisk(node, 14_000), 2, healed_s)
+    history = requests(2, served_s) + requests(served_s, 30, OK)
+
+    result = check_history(history, *timeline, expected=(Expected(outage="any", fault="leader_disk_hang"),))
+
+    assert result.verdict is (Verdict.SKIPPED if is_waived else Verdict.OUTAGE)
+
+
+@pytest.mark.parametrize(
     ("toxic", "verdict"),
     [
         (Toxic(links=PAIRS, type="reset_peer"), Verdict.SKIPPED),
