@@ -15,7 +15,8 @@ from bench.core.verdict import CheckResult, Verdict
 from faults.phrases import counted
 
 ADVICE = (
-    "handle that response in the client file or the system config, and raise an exception of your own for a refusal"
+    "handle that response in your own client file or config (see `extends`), "
+    "and raise an exception of your own for a refusal"
 )
 
 

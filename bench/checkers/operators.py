@@ -72,7 +72,9 @@ def _outage(attempts: Sequence[Operation], lasted_s: float) -> Outage:
         since_s=since_s,
         operations=cite([attempts[0], last]),
         signature=FailureSignature(f"no {function}", "in an idle cluster"),
-        advice=(f'if this request is not supported, add unsupported = ["{function}"] to the system config',),
+        advice=(
+            f'if this request is not supported, add unsupported = ["{function}"] to your own config (see `extends`)',
+        ),
     )
     return Outage(check_result, math.inf)
 

@@ -21,7 +21,7 @@ DECLARE = "pass the keys that your own clients write to cluster.share_keys(...);
 RECORD = "put its writes inside `cluster.record`, and connect to client_address(node, recorded=True)"
 DECLARE_REQUEST = (
     "if a request of yours stopped or removed the node, use cluster.shutdown or cluster.remove_member, "
-    "or declare that request as `stop` or `leave` in the system config"
+    "or declare that request as `stop` or `leave` in your own config (see `extends`)"
 )
 
 

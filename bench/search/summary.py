@@ -112,7 +112,9 @@ class SearchSummary:
 
         Advice on cases without a verdict and on the system's settings comes first, as a longer search fixes neither.
         """
-        changes = [*settings_changes(self.coverage.rounds), *rank(self.skips)]
+        config_advice = self._space.system.definition.config_advice
+        tuning = [Change(config_advice(advice), skips) for advice, skips in settings_changes(self.coverage.rounds)]
+        changes = [*tuning, *rank(self.skips)]
         if self._search.unknown and self._result.lacks_verdicts:
             lost = Skipped(f"the rounds of {counted(count(self._search.unknown), 'more case')}", "no verdict")
             changes.insert(0, Change('remove the cause of "no verdict" above', (lost,)))
@@ -190,9 +192,12 @@ class SearchSummary:
             yield _setup_skip(f"the workload {name}", "search again with --workload NAME")
         can_damage = impossible_fault(self._space.system, "damaged_file", self._space.left_out) is None
         if can_damage and not system.checksummed_files and "damaged_file" not in faults_hit:
-            yield Skipped("checksums", CHECKSUMS, CHECKSUMS, weight=len(CHECKSUM_ROUNDS))
+            advice = system.config_advice(CHECKSUMS)
+            yield Skipped("checksums", advice, advice, weight=len(CHECKSUM_ROUNDS))
         if system.compacts_after(self._space.case_of(0).plan) is None:
-            advice = "make the system compact early, and add compacts_after = 100 to the system config"
+            advice = system.config_advice(
+                "make the system compact early, and add compacts_after = 100 to the system config"
+            )
             reason = f"the bench cannot tell whether the log was compacted; {advice}"
             yield Skipped("compactions", reason, advice, weight=FEATURE_WEIGHT)
         if "power_loss" in faults_hit and self._space.disk != "posix":

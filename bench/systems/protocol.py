@@ -220,6 +220,10 @@ class SystemDefinition(abc.ABC):
         missing = self.missing_capability(need)
         return missing.reason if missing else None
 
+    def config_advice(self, change: str) -> str:
+        """Return the advice to make `change` to the system config. A shipped config is extended, and never edited."""
+        return change
+
     def why_nothing_to_check(self) -> str | None:
         """Return an error message if the system has no workload, leader or member list to check, or else None."""
         if all(map(self.why_unsupported, ("workload", "members", "leader"))):

@@ -20,7 +20,7 @@ from bench.runs.folders import runs_folder
 from bench.runs.runner import Run
 from bench.search.changes import config_changes, measured_failovers_s, settings_changes, snapshots_seen
 from bench.search.settings_probe import probe_settings
-from bench.systems.spec import SystemSpec
+from bench.systems.spec import SHIPPED, SystemSpec
 from faults.errors import printable
 
 MARKS = {"ok": "[green]ok[/]      ", "skipped": "[dim]skipped[/] ", "failed": "[bold red]FAILED[/]  "}
@@ -48,6 +48,8 @@ def print_checkup(system: SystemSpec, timeout_scale: float | None) -> bool:
     for note in checkup.notes:
         print_lines(out, f"note: {note}")
     if not checkup.passed:
+        if system.source in SHIPPED:
+            print_lines(out, system.definition.config_advice("this system config is shipped, so override its keys"))
         write_report(checkup.folder)
         print_lines(out, f"the report is {_relative(str(store.read(checkup.folder).report))}")
         print_lines(out, f"the whole log is {_relative(str(checkup.folder / store.LOG))}")
@@ -59,7 +61,7 @@ def print_checkup(system: SystemSpec, timeout_scale: float | None) -> bool:
     with showing(out, "measuring failovers and snapshots"):
         probe = probe_settings(system, runs_folder(), timeout_scale)
     if probe:
-        _print_probe(out, probe)
+        _print_probe(out, probe, system)
     else:
         print_lines(out, "not measured: failovers and snapshots, which need a leader, partitions and writes")
         print_lines(out, SKIPPED_WITHOUT_DATA if system.definition.why_unsupported("workload") else SKIPPED)
@@ -70,13 +72,13 @@ def print_checkup(system: SystemSpec, timeout_scale: float | None) -> bool:
     return True
 
 
-def _print_probe(out: Console, probe: Run) -> None:
+def _print_probe(out: Console, probe: Run, system: SystemSpec) -> None:
     rounds = probe.coverage.rounds
     failovers = [f"{seconds:.1f} s" for seconds in measured_failovers_s(rounds)]
     snapshots = ["received" if is_seen else "not seen" for is_seen in snapshots_seen(rounds)]
     out.print()
     for change in settings_changes(rounds, min_lags=1):
-        print_lines(out, f"before you search: {change.advice}")
+        print_lines(out, f"before you search: {system.definition.config_advice(change.advice)}")
     for name, results in ("failovers", failovers), ("snapshot for a lagging node", snapshots):
         print_lines(out, f"{name}: {', '.join(results) or 'not measured'}")
     for ended in rounds:

@@ -100,6 +100,13 @@ class Definition(SystemDefinition):
         of_release = [word for word in variants if not word.startswith((WORKLOAD_OPTION, NODE_ARGUMENTS, NODE_CONFIG))]
         self.release = Release(config, self.folder, of_release)
         self.guarantees = dict(self._read_guarantees())
+        if self.folder in SHIPPED.values():  # Its `expected` is not the user's to complete.
+            self.guarantees["by_design"] = "nothing-else"
+
+    def config_advice(self, change: str) -> str:
+        if change and self.folder in SHIPPED.values():
+            return f'{change} (in your own config, with extends = "{self.folder.name}")'
+        return change
 
     def has_changed(self) -> bool:
         return any(_content(file) != content for file, content in list(self._loaded.items()))
@@ -403,7 +410,8 @@ def find_missing_capability(definition: Definition, need: str) -> MissingCapabil
     if need == "self_bootstrap" and definition.defined_names & {"init", "roles"}:
         return MissingCapability("the system config has `init` or roles, whose setup may need a healthy network")
     if need == "drops_peers" and not _may_drop_peers(definition):
-        return MissingCapability("if nodes evict an unreachable peer, add [members] and forgets_after = SECONDS")
+        change = definition.config_advice("add [members] and forgets_after = SECONDS")
+        return MissingCapability(f"if nodes evict an unreachable peer, {change}")
     for capabilities, reason in ruled_out(definition.config, definition.guarantees):
         if need in capabilities:
             return MissingCapability(reason)
@@ -444,24 +452,26 @@ def _find_omission(definition: Definition, need: str) -> MissingCapability | Non
     """Return what to add to the system config or client file for the capability `need`, or None if nothing."""
     if need in FUNCTIONS and need not in definition.config.http_requests and need not in definition.functions:
         table = f"[{need}] for HTTP, or " if hasattr(SystemConfig, need) else ""
-        return _not_covered(need, f"add {table}a function {need} in a client file")
+        return _not_covered(definition, need, f"add {table}a function {need} in a client file")
     if need in NEEDED_KEYS:
         subject, keys, change = NEEDED_KEYS[need]
         if not definition.defined_names.issuperset(keys):
             alternative = ', or unsupported = ["leader"] if there is none' if need == "leader" else ""
-            return _not_covered(subject, change, alternative)
+            return _not_covered(definition, subject, change, alternative)
     if need in NEEDED_ACTIONS:
         subject, actions = NEEDED_ACTIONS[need]
         if missing := [action for action in actions if action not in definition.defined_names]:
             functions = f"the functions {listed(missing)}" if len(missing) > 1 else f"a function {missing[0]}"
             tables = listed([f"[{action}]" for action in missing])
-            return _not_covered(subject, f"add {tables}, or {functions}")
+            return _not_covered(definition, subject, f"add {tables}, or {functions}")
     return None
 
 
-def _not_covered(subject: str, change: str, alternative: str = "") -> MissingCapability:
+def _not_covered(definition: Definition, subject: str, change: str, alternative: str = "") -> MissingCapability:
     reason = f"the system config does not cover {subject}"
-    return MissingCapability(f"{reason}; {change}{alternative}" if change else reason, change)
+    if change:
+        reason += f"; {definition.config_advice(change + alternative)}"
+    return MissingCapability(reason, definition.config_advice(change))
 
 
 def _may_drop_peers(definition: Definition) -> bool:

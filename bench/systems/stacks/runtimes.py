@@ -98,5 +98,5 @@ def threads_of(pids: Iterable[int], *, may_stop: bool = True) -> list[Thread]:
             problems.append(str(error))
     if not threads:
         problem = next(iter(problems), "it has no process that the bench can read")
-        raise NoStacksError(f"{problem}; you can also add an action `stacks` to the system config")
+        raise NoStacksError(f"{problem}; you can also add an action `stacks` to your own config (see `extends`)")
     return threads

@@ -66,3 +66,10 @@ def test_changes_are_ranked_by_weight_and_not_by_number() -> None:
     light = [Skipped(name, "", "light", "round") for name in "ab"]
     skips = [*light, Skipped("c", "", "heavy", "round", weight=3), Skipped("d", "no change helps", weight=9)]
     assert list(map(str, rank(skips))) == ["heavy: tests 1 more round", "light: tests 2 more rounds"]
+
+
+def test_a_shipped_config_is_to_be_extended_and_not_edited() -> None:
+    nomad = SystemSpec.parse("nomad")
+
+    assert {'extends = "nomad"' in change.advice for change in config_changes(nomad)} == {True}
+    assert nomad.definition.guarantees["by_design"] == "nothing-else"
