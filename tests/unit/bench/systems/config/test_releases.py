@@ -1,0 +1,105 @@
+"""A system that is not on PATH is installed, or one message says what is missing."""
+
+from pathlib import Path
+
+import pytest
+
+from bench.systems.config.definition import Definition, load
+from bench.systems.spec import SHIPPED, SystemSpec
+from faults.errors import UserError
+from faults.install.go_build import InstallStep, default_cache
+from faults.processes.syscall_probe import why_unavailable
+
+CONFIG = 'command = "mydb"\ntested_version = "1.2"\ninstall = "{conda} {version}"\n'
+INSTALLS = "/bin/mkdir bin; /bin/cp $0 bin/mydb"
+
+
+@pytest.fixture(autouse=True)
+def _empty_machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    if reason := why_unavailable():
+        pytest.skip(reason)
+    monkeypatch.chdir(tmp_path)
+    for variable in ("PATH", "XDG_CACHE_HOME"):
+        monkeypatch.setenv(variable, str(tmp_path))
+    for variable in ("MAMBA_EXE", "CONDA_EXE"):
+        monkeypatch.delenv(variable, raising=False)
+
+
+def add_program(name: str, script: str = "") -> None:
+    Path(name).touch(0o700)
+    Path(name).write_text(f"#!/bin/sh\n{script}")
+
+
+def system(config: str = CONFIG) -> Definition:
+    Path("mydb.toml").write_text(config)
+    return load(SystemSpec("mydb.toml").absolute())
+
+
+def cached_folders() -> list[Path]:
+    return [path for path in default_cache().glob("releases/*") if path.is_dir()]
+
+
+@pytest.mark.parametrize("manager", ["micromamba", "mamba", "conda"])
+def test_the_tested_version_is_installed_only_on_request_and_then_found(manager: str) -> None:
+    add_program(manager, INSTALLS)
+    with pytest.raises(UserError, match=r"no program mydb on PATH; .*mydb.toml@1.2 to install it$"):
+        system().fetch(print)
+    system().fetch(print, or_tested=True)
+    assert system().find_version() == "1.2"
+    assert system().installation(print) == f"{cached_folders()[0]}/bin/mydb"
+
+
+def test_a_program_on_path_comes_before_the_tested_version(tmp_path: Path) -> None:
+    add_program("conda", INSTALLS)
+    system().fetch(print, or_tested=True)
+    add_program("mydb")
+    definition = system()
+    definition.fetch(print, or_tested=True)
+    assert definition.installation(print) == f"{tmp_path}/mydb"
+
+
+def test_one_message_names_the_library_the_program_and_the_package_manager() -> None:
+    Path("client.py").write_text("import no_mydb")
+    definition = system(CONFIG + 'client = "client.py"\nrequires = "run: pip install mydb"')
+    with pytest.raises(UserError, match=r"pip install mydb; .*no program mydb.*install micromamba"):
+        definition.fetch(print, or_tested=True)
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        r'echo "[ERROR] no such artifact"; for line in 1 2 3 4; do echo "[ERROR] see the manual"; done',
+        r'echo "no such artifact"; printf "\033[0m\n\033[0m\n\033[0m"',
+    ],
+)
+def test_a_failed_installation_shows_its_error_and_leaves_no_folder(script: str) -> None:
+    add_program("conda", f"{INSTALLS}; {script}; exit 1")
+    with pytest.raises(UserError, match="no such artifact"):
+        system().fetch(print, or_tested=True)
+    assert not cached_folders()
+
+
+def test_an_interrupted_installation_leaves_no_folder() -> None:
+    def interrupt(step: InstallStep) -> None:
+        if step.message == "halfway":
+            raise KeyboardInterrupt
+
+    add_program("conda", f"{INSTALLS}; echo halfway")
+    with pytest.raises(KeyboardInterrupt):
+        system().fetch(interrupt, or_tested=True)
+    assert not cached_folders()
+
+
+def test_the_stock_build_is_no_fallback_for_an_installer_of_the_user() -> None:
+    assert not system('extends = "etcd"\ninstall = "make"').config.go_package
+
+
+def test_an_earlier_patch_release_of_the_oldest_series_is_accepted() -> None:
+    add_program("mydb")
+    assert system(CONFIG + 'version = "3.8.0"\noldest_version = "3.8.4"').installation(print).endswith("3.8.0")
+
+
+@pytest.mark.parametrize("name", sorted(SHIPPED.keys() - {"konsul-go"}))
+def test_a_shipped_system_names_exact_versions(name: str) -> None:
+    config = load(SystemSpec(name)).config
+    assert config.oldest_version.count(".") == config.tested_version.count(".") == 2
