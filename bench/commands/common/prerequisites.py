@@ -1,6 +1,8 @@
 """Fetching of the programs that a live cluster needs, with progress on stderr."""
 
 import contextlib
+import signal
+import threading
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -25,7 +27,10 @@ def fetch_programs(system: SystemSpec) -> Path:
 
 @contextlib.contextmanager
 def shown_progress(title: str) -> Iterator[ReportStep]:
-    """Show a spinner during the block, and yield a function that displays the steps of an installation."""
+    """Show a spinner during the block, and yield a function that displays the steps of an installation.
+
+    SIGTERM acts as Ctrl-C meanwhile. Otherwise the installer would outlive the bench, and keep writing to the cache.
+    """
     out = console(stderr=True)
 
     def show(step: InstallStep) -> None:
@@ -33,5 +38,8 @@ def shown_progress(title: str) -> Iterator[ReportStep]:
         if not step.is_transient:
             print_lines(out, str(step))
 
-    with out.status(escape(title)) as progress:
+    with out.status(escape(title)) as progress, contextlib.ExitStack() as cleanup:
+        if threading.current_thread() is threading.main_thread():
+            previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
+            cleanup.callback(signal.signal, signal.SIGTERM, previous_handler)
         yield show
