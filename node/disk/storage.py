@@ -106,7 +106,7 @@ class Storage:
         stored_log = self._load_log(base)
         if stored_log.last_term > hard_state.current_term:
             raise self._damaged(
-                f"the persisted term is {hard_state.current_term}, but the log has an entry of term {stored_log.last_term}"
+                f"the persisted term is {hard_state.current_term}, but an entry has term {stored_log.last_term}"
             )
         snapshot = self._load_snapshot(base, hard_state)
         if snapshot is not None and not stored_log.has(snapshot.meta.index, snapshot.meta.term):

@@ -111,7 +111,7 @@ class Wiring:
             bootstrap=lambda configuration: self.events.append(f"bootstrap {self._addresses(configuration)}"),
             start=lambda: self.events.append("start driver"),
             stop=lambda: self.events.append("stop driver"),
-            failed=self.fails,
+            error=OSError("the disk is full") if self.fails else None,
         )
 
     def _addresses(self, configuration: Configuration) -> str:
@@ -273,11 +273,12 @@ def test_node_resumes_from_disk(wiring: Wiring, tmp_path: Path) -> None:
     assert restored.digest == machine.digest
 
 
-def test_driver_failure_exits_1_without_closing_storage(wiring: Wiring) -> None:
+def test_driver_failure_exits_1_without_closing_storage(wiring: Wiring, capsys: pytest.CaptureFixture[str]) -> None:
     wiring.fails = True
     with pytest.raises(ExitError):
         wiring.run()
     assert wiring.events[-3:] == ["stop clients", "stop metrics", "exit 1"]
+    assert "OSError: the disk is full" in capsys.readouterr().err
     wiring.driver["on_failure"]()
     assert wiring.events[-1] == f"kill {os.getpid()} {signal.SIGTERM}"
 
