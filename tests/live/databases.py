@@ -7,7 +7,7 @@ from faults.errors import UserError
 from tests.marks import skip_unless_ci_installs_it
 
 IN_CI = ["dqlite", "etcd", "pysyncobj", "redis", "zookeeper"]
-"""The systems that .ci/run installs. .ci/databases installs the others."""
+"""The systems that .ci/run installs."""
 RELEASES = {"kafka": "kafka@4.4.0", "nats": "nats@2.15.3"}
 
 

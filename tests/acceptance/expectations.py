@@ -1,0 +1,60 @@
+"""The expected result of each scenario on each shipped system, with its default settings."""
+
+from collections.abc import Collection
+from typing import NamedTuple
+
+from bench.core.verdict import Verdict
+
+VALID = (Verdict.VALID,)
+INVALID = (Verdict.INVALID,)
+SKIPPED = (Verdict.SKIPPED,)
+UNKNOWN = (Verdict.UNKNOWN,)
+
+
+class Expectation(NamedTuple):
+    """The right verdicts of the scenarios in `test_systems`. A race has more than one."""
+
+    kill: Collection[Verdict] = VALID
+    partition: Collection[Verdict] = VALID
+    power_loss: Collection[Verdict] = VALID
+    full_disk: Collection[Verdict] = VALID
+    failed_fsync: Collection[Verdict] = VALID
+    summary: str = "passes"
+    """The system's entry in the table of docs/guides/your-database.md, with the reason for any verdict but VALID."""
+
+
+PASSES = Expectation()
+ASYNCHRONOUS = Expectation(
+    kill=VALID + INVALID,
+    partition=INVALID,
+    power_loss=VALID + INVALID,
+    summary="loses writes in a partition, and sometimes in a crash: replication is asynchronous",
+)
+EXPECTATIONS = {
+    "consul": PASSES,
+    "dqlite": Expectation(power_loss=SKIPPED, summary="passes; a power loss is skipped: it uses asynchronous I/O"),
+    "etcd": PASSES,
+    "galera": PASSES,
+    "kafka": PASSES,
+    "mongodb": PASSES,
+    "nats": PASSES,
+    "nomad": PASSES,
+    "patroni": ASYNCHRONOUS,
+    "patroni_etcd": ASYNCHRONOUS,
+    "pysyncobj": Expectation(
+        partition=VALID + INVALID,
+        power_loss=SKIPPED,
+        failed_fsync=SKIPPED,
+        summary="[may lose a write](../../findings/pysyncobj_snapshot/README.md) in a partition; never calls fsync, "
+        "so a power loss and a failed fsync are skipped",
+    ),
+    "rabbitmq": PASSES,
+    "redis": ASYNCHRONOUS,
+    "redis_cluster": ASYNCHRONOUS,
+    "valkey_cluster": ASYNCHRONOUS,
+    "valkey_sentinel": ASYNCHRONOUS,
+    "vault": PASSES,
+    "zookeeper": PASSES,
+}
+UNTESTED = {"konsul-go"}
+"""The systems of which no package exists."""

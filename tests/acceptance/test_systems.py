@@ -1,0 +1,97 @@
+"""Each shipped system gets its expected result under five common faults, and its oldest version serves."""
+
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from bench.api import Cluster, FailedFsync, FullDisk, Rate, Verdict
+from bench.report.terminal import explain
+from bench.runs.runner import Run
+from bench.scenarios import test_basics
+from bench.systems.config.definition import load
+from bench.systems.spec import SystemSpec
+from tests.acceptance.checkout import install
+from tests.acceptance.expectations import EXPECTATIONS
+from tests.runs import run_test
+
+Record = Callable[[str, object], None]
+
+RATE = Rate(pause_s=0.02, retry_s=0.2)
+HIT_S = 15
+"""How long a disk fault may take to hit. Some systems preallocate their files, or rarely call fsync."""
+REACTION_S = 3
+"""How long a node has to react to a disk error, before the recovery phase repairs its disk."""
+
+
+@pytest.mark.cluster(needs=["power_loss"])
+def power_loss(cluster: Cluster) -> None:
+    with cluster.run_clients(rate=RATE):
+        cluster.wait_for_writes(test_basics.MANY)
+        old = cluster.power_loss(test_basics.leader_or_first(cluster))
+        test_basics.wait_for_successor(cluster, old)
+        cluster.wait_for_writes(test_basics.MANY)
+
+
+@pytest.mark.cluster(needs=["full_disk"])
+def full_disk(cluster: Cluster) -> None:
+    break_a_followers_disk(cluster, FullDisk)
+
+
+@pytest.mark.cluster(needs=["failed_fsync"])
+def failed_fsync(cluster: Cluster) -> None:
+    break_a_followers_disk(cluster, FailedFsync)
+
+
+def break_a_followers_disk(cluster: Cluster, fault: type[FullDisk | FailedFsync]) -> None:
+    with cluster.run_clients(rate=RATE):
+        cluster.wait_for_writes(test_basics.MANY)
+        follower = cluster.resolve("follower") if cluster.supports("leader") else cluster.nodes[-1]
+        cluster.begin(fault(follower))
+        cluster.wait(HIT_S, until=lambda: cluster.has_hit([follower]))
+        cluster.wait(REACTION_S)
+
+
+SCENARIOS = {
+    "kill": test_basics.test_kill_leader,
+    "partition": test_basics.test_split_brain,
+    "power_loss": power_loss,
+    "full_disk": full_disk,
+    "failed_fsync": failed_fsync,
+}
+
+
+def run_version(scenario: Callable[[Cluster], None], name: str, version: str, folder: Path) -> Run:
+    """Run the scenario on that version. A system that the bench cannot install runs as the machine has it."""
+    config = load(SystemSpec.parse(name)).config
+    system = f"{name}@{version}" if config.install or config.go_package else name
+    install(system)
+    return run_test(scenario, folder, system=system, diagnose=False)
+
+
+@pytest.mark.parametrize("name", EXPECTATIONS)
+@pytest.mark.parametrize("scenario", SCENARIOS)
+def test_a_system_gets_its_expected_verdict(name: str, scenario: str, tmp_path: Path, record_property: Record) -> None:
+    record_property("system", name)
+    record_property("scenario", scenario)
+    version = load(SystemSpec.parse(name)).config.tested_version
+
+    run = run_version(SCENARIOS[scenario], name, version, tmp_path)
+
+    is_waived = any(result.waived for result in run.results)
+    record_property("result", f"{run.verdict.name}, waiver" if is_waived else run.verdict.name)
+    assert run.verdict in getattr(EXPECTATIONS[name], scenario), explain(run.stored)
+    hidden = {result.verdict for result in run.results} - {run.verdict, Verdict.VALID, Verdict.SKIPPED}
+    assert not hidden, explain(run.stored)
+
+
+@pytest.mark.parametrize("name", EXPECTATIONS)
+def test_the_oldest_version_serves(name: str, tmp_path: Path, record_property: Record) -> None:
+    record_property("system", name)
+    record_property("scenario", "serves (oldest version)")
+    version = load(SystemSpec.parse(name)).config.oldest_version
+
+    run = run_version(test_basics.test_three_nodes, name, version, tmp_path)
+
+    record_property("result", f"{run.verdict.name} on {run.stored.manifest.version}")
+    assert run.verdict is Verdict.VALID, explain(run.stored)

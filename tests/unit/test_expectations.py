@@ -1,0 +1,22 @@
+"""The acceptance tests cover every shipped system, and the documentation's table agrees with them."""
+
+import pytest
+
+from bench.systems.config.definition import load
+from bench.systems.spec import SHIPPED, SystemSpec
+from tests.acceptance.expectations import EXPECTATIONS, PASSES, UNTESTED
+from tests.docs import PAGES
+
+
+@pytest.mark.parametrize("name", SHIPPED)
+def test_the_guide_has_the_tested_versions_and_the_expected_results(name: str) -> None:
+    config = load(SystemSpec.parse(name)).config
+    cells = "untested"
+    if name not in UNTESTED:
+        cells = f"{config.tested_version} | {config.oldest_version} | {EXPECTATIONS[name].summary}"
+    assert f"/shipped/{name}) | {cells} |" in PAGES["docs/guides/your-database.md"]
+
+
+@pytest.mark.parametrize("name", EXPECTATIONS)
+def test_every_expected_verdict_but_valid_has_a_reason(name: str) -> None:
+    assert EXPECTATIONS[name] == PASSES or EXPECTATIONS[name].summary != PASSES.summary
