@@ -30,6 +30,8 @@ FIRST_NAMES = ("three_nodes", "kill_leader", "split_brain", "latency")
 FIRST_FILES = [TESTS / f"integration/test_{name}.py" for name in FIRST_NAMES]
 """The tests that the README presents. They run first."""
 
+collect_ignore = ["acceptance"]  # These tests run only if the command line names them.
+
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--long", action="store_true", help="also run the tests marked `long`")

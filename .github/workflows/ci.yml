@@ -66,6 +66,30 @@ jobs:
           name: fuzz-${{ matrix.nodes }}-nodes
           path: runs
 
+  acceptance:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04 # It already has conda, Maven, npm and rustup.
+    timeout-minutes: 150
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.11"
+      - uses: actions/setup-go@v5
+        with:
+          go-version: "1.26"
+          cache-dependency-path: "**/go.sum"
+      - uses: actions/setup-java@v4
+        with:
+          distribution: temurin
+          java-version: "17"
+          cache: maven
+      - run: rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0
+      - run: sudo apt-get update && sudo apt-get install --yes mariadb-server galera-4 rsync lsof go-dqlite
+      - run: pip install tox && tox -e acceptance
+
   macos:
     runs-on: macos-15
     timeout-minutes: 30
