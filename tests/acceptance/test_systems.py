@@ -63,8 +63,8 @@ SCENARIOS = {
 
 def run_version(scenario: Callable[[Cluster], None], name: str, version: str, folder: Path) -> Run:
     """Run the scenario on that version. A system that the bench cannot install runs as the machine has it."""
-    config = load(SystemSpec.parse(name)).config
-    system = f"{name}@{version}" if config.install or config.go_package else name
+    release = load(SystemSpec.parse(name)).release
+    system = f"{name}@{version}" if release.installable_version else name
     install(system)
     return run_test(scenario, folder, system=system, diagnose=False)
 
