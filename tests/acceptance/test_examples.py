@@ -47,7 +47,7 @@ def test_memberlist_stays_split_unless_it_rejoins(
     checkout = Checkout(tmp_path)
     search = checkout.follow("examples/memberlist/README.md")[position]
     shortened = re.sub(r"--for \w+", ONE_CASE, search)
-    verdict = json.loads(checkout.run(f"{shortened} --json").stdout)["verdict"]
+    verdict = json.loads(checkout.run(f"{shortened} --json").stdout)["search"]["verdict"]
     record_property("result", verdict)
     assert verdict == expected
 
