@@ -9,10 +9,12 @@ from collections.abc import Sequence
 
 import pytest
 
-from raft_bench.api import Cluster
+from raft_bench.api import Cluster, Rate
 
 MANY = 30
 """Enough writes that several are in flight when the next fault begins."""
+RATE = Rate(pause_s=0.02, retry_s=0.1)
+"""At full speed, the clients would take the CPU from the nodes during a slow election."""
 
 
 @pytest.mark.cluster(needs=["workload"])
@@ -21,7 +23,7 @@ def test_three_nodes(cluster: Cluster) -> None:
     if cluster.supports("leader") and cluster.supports("single_writes"):
         write_on_leader(cluster, "x")
     else:
-        with cluster.run_clients():
+        with cluster.run_clients(rate=RATE):
             cluster.wait_for_writes(MANY)
     if cluster.supports("leader"):
         cluster.wait_until(lambda: sum(map(cluster.leads, cluster.nodes)) == 1, "exactly one node leads")
@@ -31,7 +33,7 @@ def test_three_nodes(cluster: Cluster) -> None:
 def test_kill_leader(cluster: Cluster) -> None:
     """After kill -9 of the leader, another takes over, no acknowledged write is lost, and the old one catches up."""
     old = leader_or_first(cluster)
-    with cluster.run_clients():
+    with cluster.run_clients(rate=RATE):
         cluster.wait_for_writes(MANY)
         cluster.kill(old)
         wait_for_successor(cluster, old)
@@ -43,14 +45,14 @@ def test_kill_leader(cluster: Cluster) -> None:
 @pytest.mark.cluster(needs=["workload"])
 def test_split_brain(cluster: Cluster) -> None:
     """The majority serves while the leader is cut off, and no write that either side acknowledges is lost."""
-    with cluster.run_clients():
+    with cluster.run_clients(rate=RATE):
         cluster.wait_for_writes(MANY)
         old = leader_or_first(cluster)
         majority = cluster.others(old)
         with cluster.network.isolated(old):
             wait_for_successor(cluster, old)
             # The first clients stay with the old leader for as long as it serves them.
-            with cluster.run_clients(nodes=majority):
+            with cluster.run_clients(nodes=majority, rate=RATE):
                 cluster.wait_for_writes(MANY, on=majority)
 
 

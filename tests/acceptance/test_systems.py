@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.api import Cluster, FailedFsync, FullDisk, Rate, Verdict
+from bench.api import Cluster, FailedFsync, FullDisk, Verdict
 from bench.report.terminal import explain
 from bench.runs.runner import Run
 from bench.scenarios import test_basics
@@ -17,7 +17,6 @@ from tests.runs import run_test
 
 Record = Callable[[str, object], None]
 
-RATE = Rate(pause_s=0.02, retry_s=0.2)
 HIT_S = 15
 """How long a disk fault may take to hit. Some systems preallocate their files, or rarely call fsync."""
 REACTION_S = 3
@@ -26,7 +25,7 @@ REACTION_S = 3
 
 @pytest.mark.cluster(needs=["power_loss"])
 def power_loss(cluster: Cluster) -> None:
-    with cluster.run_clients(rate=RATE):
+    with cluster.run_clients(rate=test_basics.RATE):
         cluster.wait_for_writes(test_basics.MANY)
         old = cluster.power_loss(test_basics.leader_or_first(cluster))
         test_basics.wait_for_successor(cluster, old)
@@ -44,7 +43,7 @@ def failed_fsync(cluster: Cluster) -> None:
 
 
 def break_a_followers_disk(cluster: Cluster, fault: type[FullDisk | FailedFsync]) -> None:
-    with cluster.run_clients(rate=RATE):
+    with cluster.run_clients(rate=test_basics.RATE):
         cluster.wait_for_writes(test_basics.MANY)
         follower = cluster.resolve("follower") if cluster.supports("leader") else cluster.nodes[-1]
         cluster.begin(fault(follower))
