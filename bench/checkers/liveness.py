@@ -43,6 +43,7 @@ from bench.core.timeline import (
     StallOutcome,
     Started,
     Status,
+    Stopped,
     ViewsPolled,
 )
 from bench.core.verdict import CheckResult, Verdict, cite, passed
@@ -590,13 +591,22 @@ def _outage(
             rule = "the leader's disk hung"
             signature = FailureSignature(kind, f"while {rule}")
             reason += f", while the disk of the leader {period.target} hung"
-            hang_end_s = period.until_s + period.delay_s  # Healing does not release an fsync that is waiting.
+            hang_end_s = _leader_hang_end_s(period, majority, evidence)
             break
     notes = () if has_ended else (NEVER_ENDED,)
     result = CheckResult(CHECK, Verdict.OUTAGE, reason, due_s, rule=rule, notes=notes, signature=signature)
     result = replace(result, nodes=nodes, since_s=since_s, operations=cite(failed))
     is_during_hang = since_s + lasted_s <= hang_end_s + evidence.settings.deadline_s
     return Outage(result, lasted_s if has_ended else math.inf, is_leader_disk_hang=is_during_hang)
+
+
+def _leader_hang_end_s(hang: Period, majority: Majority, evidence: Evidence) -> float:
+    """Return when a leader's hung disk stops explaining an outage: it responds, the leader stops, or another leads."""
+    others = set(majority.nodes) - {hang.target}
+    ends_s = [hang.until_s + hang.delay_s]  # Healing does not release an fsync that is waiting.
+    ends_s += [stop.at_s for stop in evidence.records(Stopped) if stop.node == hang.target]
+    ends_s += [status.at_s for status in evidence.records(Status) if status.role == "Leader" and status.node in others]
+    return min(end_s for end_s in ends_s if end_s >= hang.since_s)
 
 
 def _active_throughout(since_s: float, due_s: float, evidence: Evidence) -> list[Period]:

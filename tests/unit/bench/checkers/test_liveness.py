@@ -546,6 +546,17 @@ def test_a_declared_hang_of_the_leaders_disk_covers_no_other_outage(
     assert result.verdict is (Verdict.SKIPPED if is_waived else Verdict.OUTAGE)
 
 
+@pytest.mark.parametrize("change", [Status(4, "n2", 4, "Leader", 2), Killed(4, "n1")], ids=["successor", "kill"])
+def test_a_declared_hang_of_the_leaders_disk_ends_with_its_leadership(change: Status | Killed) -> None:
+    began, ended = active(SlowDisk("n1", 14_000), 2, 28)
+    timeline = Status(0.5, "n1", 0.5, "Leader", 1), began, change, ended
+    history = requests(2, 28) + requests(28, 30, OK)
+
+    result = check_history(history, *timeline, expected=(Expected(outage="any", fault="leader_disk_hang"),))
+
+    assert result.verdict is Verdict.OUTAGE
+
+
 @pytest.mark.parametrize(
     ("toxic", "verdict"),
     [
