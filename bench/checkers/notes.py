@@ -225,10 +225,12 @@ def causes_since_s(result: CheckResult, evidence: Evidence) -> float:
 
 
 def _known_behaviour_notes(result: CheckResult, evidence: Evidence) -> Iterator[str]:
-    """Yield a note if declared asynchronous replication can explain the violation, unless one node led throughout."""
+    """Yield a note if declared asynchronous replication can explain the violation, unless one node led until then."""
     if evidence.guarantees.get("synchronous_replication") != "false":
         return
-    leaders = {status.node for status in evidence.records(Status) if status.role == "Leader"}
+    at_s = evidence.end_s if result.at_s is None else result.at_s
+    until_s = at_s + recent_window_s(evidence)  # A client can reach a new leader before a status query does.
+    leaders = {status.node for status in evidence.records(Status) if status.role == "Leader" and status.at_s <= until_s}
     if len(leaders) != 1 and result.anomaly in (*LOSSES, *OLD_READS):
         effect = "lose acknowledged writes" if result.anomaly in LOSSES else "cause stale reads"
         yield f"known behaviour: this system's replication is asynchronous, so a failover can {effect}"

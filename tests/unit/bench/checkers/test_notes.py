@@ -252,3 +252,12 @@ def test_only_a_loss_at_an_asynchronous_failover_is_known_behaviour(
 
     assert result.verdict is Verdict.INVALID
     assert any(note.startswith("known behaviour") for note in result.notes) == is_known
+
+
+def test_a_later_failover_does_not_make_a_loss_known_behaviour() -> None:
+    leaders = (Status(1, "n1", 1, "Leader", None), Status(50, "n2", 50, "Leader", None))
+    evidence = Evidence((), {}, leaders, guarantees={"synchronous_replication": "false"})
+
+    result = with_notes(CheckResult("check", Verdict.INVALID, "", 9, anomaly=Anomaly.LOST_WRITE), evidence)
+
+    assert not any(note.startswith("known behaviour") for note in result.notes)
