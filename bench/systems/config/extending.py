@@ -32,6 +32,8 @@ def with_base(keys: Mapping[str, Any]) -> dict[str, Any]:
     if "install" in keys or "go_package" in keys:  # The stock program must not stand in for the user's own build.
         for key in ("install", "go_package", "tested_version"):
             base.pop(key, None)
+    if "command" in keys and not _programs_in(keys) <= _programs_in(base):
+        base.pop("tested_version", None)
     _refuse_ineffective(base, keys)
     return _merged(base, keys)
 
@@ -51,6 +53,12 @@ def _refuse_ineffective(base: Mapping[str, Any], own: Mapping[str, Any]) -> None
         if f"{{{option}}}" not in str(own) and "client" not in own:
             known = ", ".join(base.get("options", ())) or "none"
             raise UserError(f"at options: nothing uses the option `{option}`; the options of {name} are {known}")
+
+
+def _programs_in(keys: Mapping[str, Any]) -> set[str]:
+    command = keys.get("command", "")
+    commands = command if isinstance(command, list) else [command]
+    return {word for line in commands for word in str(line).split()[:1]}
 
 
 def _names_in(keys: Mapping[str, Any], table: str) -> set[str]:

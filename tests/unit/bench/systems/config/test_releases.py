@@ -94,6 +94,14 @@ def test_the_stock_build_is_no_fallback_for_an_installer_of_the_user() -> None:
     assert not system('extends = "etcd"\ninstall = "make"').config.go_package
 
 
+@pytest.mark.parametrize("program", ["{release}/bin/mydb", "./mydb"])
+def test_the_stock_build_is_no_fallback_for_a_program_of_the_user(program: str) -> None:
+    add_program("conda", INSTALLS)
+    with pytest.raises(UserError, match="mydb is not there"):
+        system(f'extends = "etcd"\ncommand = "{program}"').fetch(print, or_tested=True)
+    assert not cached_folders()
+
+
 def test_an_earlier_patch_release_of_the_oldest_series_is_accepted() -> None:
     add_program("mydb")
     assert system(CONFIG + 'version = "3.8.0"\noldest_version = "3.8.4"').installation(print).endswith("3.8.0")
