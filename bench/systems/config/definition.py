@@ -1,5 +1,6 @@
 """A system config together with its client file and release, and the capabilities that follow from them."""
 
+import ast
 import os
 import re
 import shlex
@@ -139,11 +140,26 @@ class Definition(SystemDefinition):
         for name in self._required_functions(client):
             if name not in client.functions:
                 raise self.error_at("client", f"{config.client} has no function {name}; define it in that file")
-        defined = {*client.functions, *config.actions}
-        if "status" in defined and not config.status and "leader" not in defined:
-            problem = 'the function status needs JSON paths; add [status] with leader = "PATH", or rename the function'
-            raise UserError(f"{client.locate('status')}: {problem}")
+        self._refuse_ignored_functions(client)
         return client
+
+    def _refuse_ignored_functions(self, client: ClientFile) -> None:
+        """Raise UserError for a function such as `status` or `term` that nothing would call."""
+        candidates = client.functions.keys() & {"status", *NUMBERS}
+        if not candidates:
+            return
+        tables = {**self.config.actions, **self.config.operations}
+        used = {table.client or name for name, table in tables.items()}
+        for node in ast.walk(ast.parse(client.file.read_bytes())):
+            if isinstance(node, ast.Name):
+                used.add(node.id)
+            elif client.workload and isinstance(node, ast.Constant) and isinstance(node.value, str):
+                used.add(node.value)  # A generator names its functions in strings.
+        if ignored := candidates - used:
+            name = min(ignored)
+            field = "leader" if name == "status" else name
+            advice = f'add [status] with {field} = "PATH", a JSON path in the result of a function status'
+            raise UserError(f"{client.locate(name)}: nothing calls the function {name}; {advice}, or remove it")
 
     def _required_functions(self, client: ClientFile) -> list[str]:
         """Return the functions that the client file must define for connecting, node actions and its workload."""
