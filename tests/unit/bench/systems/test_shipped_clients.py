@@ -66,3 +66,15 @@ def test_a_missing_key_is_a_successful_read(system: str, status: int) -> None:
 def test_etcd_reads_empty_and_binary_values(fields: dict[str, str], value: str) -> None:
     body = {"kvs": [{"mod_revision": "7", **fields}]}
     assert response_to("etcd", Get("k"), 200, body) == Response(Outcome.OK, result=value, modify_index=7)
+
+
+def test_etcd_finds_a_member_whose_peer_url_says_localhost(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A config with `extends = "etcd"` may advertise other peer URLs than the shipped one."""
+    members = [{"id": n, "name": f"n{n}", "peerURLs": [f"http://localhost:{n}"]} for n in (1, 2)]
+    responses = {"/members": members, "/v3/maintenance/status": {"leader": "2", "header": {"member_id": "1"}}}
+    functions = ClientFile(SHIPPED["etcd"] / "client.py").functions
+    monkeypatch.setitem(functions["status"].__globals__, "send", lambda http, path, *_: responses[path])
+    fields = {"node": "n1", "peer": "127.0.0.1:1"}
+
+    assert functions["status"](None, fields)["leader"] == [["http://localhost:2"]]
+    assert functions["member_id"](fields, {"node": "n2", "peer": "127.0.0.1:2"}) == 2
