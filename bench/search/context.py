@@ -17,7 +17,7 @@ from bench.core.timeline import Overloaded, RoundEnded, RoundsPlanned, StopCause
 from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.core.workload import Workload
 from bench.report.brief import early_brief
-from bench.runs.specs import RunSpec
+from bench.runs.specs import LIMIT_S, RunSpec
 from faults.unpatched import time
 
 CHECKS = "the checks"
@@ -168,12 +168,13 @@ class SearchRoundRunner(RoundRunner):
         # The recovery phase kills all nodes, and waits for their start and their election.
         recovery_s = 1 + self._start_s + 2 * self._cluster.election_s
         worthwhile_s = (self._start_s + recovery_s) / OVERHEAD_SHARE
+        latest_s = self._start_s + LIMIT_S * self._cluster.plan.settings.wait_factor / 2  # A round may take minutes.
         executed = 0
 
         def has_time() -> bool:
             left_s = search.ends_at - time.time()
             is_short = executed < MIN_ROUNDS or self._cluster.now_s < worthwhile_s - recovery_s
-            has_room = len(self._cluster.history.writes) < MAX_WRITES
+            has_room = len(self._cluster.history.writes) < MAX_WRITES and self._cluster.now_s < latest_s
             return (is_short or left_s < worthwhile_s) and has_room and left_s > LAST_ROUND_S
 
         for planned in search.order(body, self._cluster.plan.seed, has_time, search.executions):
