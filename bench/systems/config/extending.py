@@ -35,7 +35,10 @@ def with_base(keys: Mapping[str, Any]) -> dict[str, Any]:
     if "command" in keys and not _programs_in(keys) <= _programs_in(base):
         base.pop("tested_version", None)
     _refuse_ineffective(base, keys)
-    return _merged(base, keys)
+    merged = _merged(base, keys)
+    if isinstance(keys.get("expected"), list) and keys["expected"]:
+        merged["expected"] = [*base.get("expected", ()), *keys["expected"]]
+    return merged
 
 
 def _refuse_ineffective(base: Mapping[str, Any], own: Mapping[str, Any]) -> None:

@@ -248,7 +248,7 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
 
     extends: str = ""
     """A shipped system config, as in `"redis"`, whose keys this one inherits. Tables are merged key by key, and any
-    other value here replaces the shipped one."""
+    other value here replaces the shipped one. Only `expected` adds to the shipped entries, unless it is empty."""
     command: CommandLine = ""
     """The command that runs one node in the foreground. It is split into arguments as a shell would, but no shell runs
     it. A list starts several programs, which form one node."""

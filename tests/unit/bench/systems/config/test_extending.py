@@ -41,6 +41,15 @@ def test_a_line_without_a_file_is_refused() -> None:
         load(SystemSpec("etcd").with_additions([], ["x = 1"]))
 
 
+def test_expected_failures_add_to_the_shipped_ones_unless_the_list_is_empty(tmp_path: Path) -> None:
+    (tmp_path / "empty").mkdir()
+    *inherited, own = described(tmp_path, 'extends = "nomad"\nexpected = [{ exit = 7 }]').config.expected
+
+    assert inherited == list(load(SystemSpec("nomad")).config.expected)
+    assert own.exit == 7
+    assert not described(tmp_path / "empty", 'extends = "nomad"\nexpected = []').config.expected
+
+
 def test_a_config_extends_a_shipped_one(tmp_path: Path) -> None:
     text = 'extends = "pysyncobj"\narguments = "more={mine}"\noptions.mine = "1"\nleader.command = "echo n1"'
     config = described(tmp_path, text).config
