@@ -10,6 +10,7 @@ from collections.abc import Sequence
 
 from bench.checkers.liveness import recovery_deadline_s
 from bench.checkers.majorities import majorities
+from bench.checkers.notes import has_expected_log_line
 from bench.cluster.backend.injector import Injector
 from bench.cluster.backend.protocol import Backend
 from bench.cluster.recovery.attempt import POLL_S, RecoveryAttempt, StallError, new_recovery
@@ -34,6 +35,7 @@ from bench.core.verdict import Verdict
 from bench.core.workload import Rate, Workload
 from bench.workloads import default_workload
 from faults.kinds import DamagedFile, Kill
+from faults.phrases import listed
 
 SECOND_WAIT_FACTOR = 3
 """The second wait, as a multiple of the first. It distinguishes a slow recovery from a permanent outage."""
@@ -176,8 +178,14 @@ class RecoveryPhase:
         return any(check(self._backend.evidence()).verdict is Verdict.INVALID for check in checks)
 
     def _diagnose(self) -> StallOutcome:
-        """Try to end a stall by waiting longer, and then by restarting all nodes. Return which step helped, if any."""
+        """Try to end a stall by waiting longer, or by restarting nodes. Return which step helped, if any."""
         backend = self._backend
+        if waiting := self._nodes_awaiting_restart():
+            backend.timeline.record(Remark(backend.now_s, f"restarted {listed(waiting)}, as `expected` requires"))
+            self._processes.halt(waiting)
+            self._processes.restart(waiting)
+            if not self._retry_checks():
+                return StallOutcome.SERVED_AFTER_RESTART
         since_s = backend.now_s
         backend.timeline.record(Remark(since_s, "waited longer, because the cluster had stalled"))
         stall = self._retry_checks(SECOND_WAIT_FACTOR)
@@ -198,6 +206,23 @@ class RecoveryPhase:
         self._processes.restart(nodes)
         stall = self._retry_checks()
         return StallOutcome.RESTART_DID_NOT_HELP if stall else StallOutcome.SERVED_AFTER_RESTART
+
+    def _nodes_awaiting_restart(self) -> list[str]:
+        """Return the nodes that have announced an outage which the system config declares to last until a restart.
+
+        A longer wait would not help them, and some systems do not survive a restart of all nodes while one is out.
+        """
+        backend = self._backend
+        if not all(map(backend.supports, RESTART_OF_ALL)):
+            return []
+        entries = [entry for entry in backend.expected if entry.outage and entry.log and entry.until == "restart"]
+        evidence = backend.evidence()
+        now_s = backend.now_s
+        return [
+            node
+            for node in filter(self._processes.exists, backend.nodes)
+            if any(has_expected_log_line(entry, evidence, [node], now_s, now_s) for entry in entries)
+        ]
 
     def _await_write(self, nodes: Sequence[str] = ()) -> bool:
         """Write on `nodes` (default: all), and return whether any acknowledges a write before the recovery deadline."""
