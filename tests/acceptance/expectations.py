@@ -7,6 +7,7 @@ from bench.core.verdict import Verdict
 
 VALID = (Verdict.VALID,)
 INVALID = (Verdict.INVALID,)
+OUTAGE = (Verdict.OUTAGE,)
 SKIPPED = (Verdict.SKIPPED,)
 UNKNOWN = (Verdict.UNKNOWN,)
 
@@ -32,12 +33,18 @@ ASYNCHRONOUS = Expectation(
 )
 EXPECTATIONS = {
     "consul": PASSES,
-    "dqlite": Expectation(power_loss=SKIPPED, summary="passes; a power loss is skipped: it uses asynchronous I/O"),
+    "dqlite": Expectation(
+        power_loss=SKIPPED,
+        full_disk=VALID + UNKNOWN,
+        summary="passes; a power loss is skipped (asynchronous I/O), and a full disk may hit nothing (preallocation)",
+    ),
     "etcd": PASSES,
-    "galera": PASSES,
+    "galera": Expectation(summary="passes; after a full disk, a node needs a restart"),
     "kafka": PASSES,
-    "mongodb": PASSES,
-    "nats": PASSES,
+    "mongodb": Expectation(full_disk=VALID + UNKNOWN, summary="passes; a full disk may hit nothing (preallocation)"),
+    "nats": Expectation(
+        failed_fsync=UNKNOWN, summary="passes; a failed fsync hits nothing: it syncs every two minutes"
+    ),
     "nomad": PASSES,
     "patroni": ASYNCHRONOUS,
     "patroni_etcd": ASYNCHRONOUS,
@@ -48,7 +55,7 @@ EXPECTATIONS = {
         summary="[may lose a write](../../findings/pysyncobj_snapshot/README.md) in a partition; never calls fsync, "
         "so a power loss and a failed fsync are skipped",
     ),
-    "rabbitmq": PASSES,
+    "rabbitmq": Expectation(full_disk=VALID + OUTAGE, summary="a node whose disk was full may keep refusing logins"),
     "redis": ASYNCHRONOUS,
     "redis_cluster": ASYNCHRONOUS,
     "valkey_cluster": ASYNCHRONOUS,

@@ -17,7 +17,7 @@ from tests.runs import run_test
 
 Record = Callable[[str, object], None]
 
-HIT_S = 15
+HIT_S = 25
 """How long a disk fault may take to hit. Some systems preallocate their files, or rarely call fsync."""
 REACTION_S = 3
 """How long a node has to react to a disk error, before the recovery phase repairs its disk."""
