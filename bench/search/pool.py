@@ -1,5 +1,6 @@
 """Worker processes on this machine."""
 
+import faulthandler
 import itertools
 import multiprocessing
 import signal
@@ -22,6 +23,8 @@ T = TypeVar("T")
 
 POLL_S = 1.0
 """The interval for checking the progress, the time limit and the capacity while waiting for results."""
+EXIT_S = 15.0
+"""The time that a worker gets to exit after its last case."""
 
 
 class TimeUpError(Exception):
@@ -77,6 +80,14 @@ class _Worker(SpawnProcess):
             super().start()
         finally:
             signal.pthread_sigmask(signal.SIG_SETMASK, previous)
+
+    def run(self) -> None:
+        """Run cases until the pool shuts down. If the exit then hangs, print the threads' stacks and force it.
+
+        A signal can interrupt the step of a cluster's cleanup that stops a thread. The command would wait for ever.
+        """
+        super().run()
+        faulthandler.dump_traceback_later(EXIT_S, exit=True)
 
 
 class _WorkerContext(SpawnContext):
