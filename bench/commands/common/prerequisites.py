@@ -1,7 +1,6 @@
 """Fetching of the programs that a live cluster needs, with progress on stderr."""
 
 import contextlib
-import signal
 import threading
 from collections.abc import Iterator
 from pathlib import Path
@@ -13,6 +12,7 @@ from bench.systems.config.threads import discard_library_logs
 from bench.systems.spec import SystemSpec
 from faults.install.download import find_server
 from faults.install.go_build import InstallStep, ReportStep
+from faults.processes.signals import interrupting
 
 
 def fetch_programs(system: SystemSpec) -> Path:
@@ -40,6 +40,5 @@ def shown_progress(title: str) -> Iterator[ReportStep]:
 
     with out.status(escape(title)) as progress, contextlib.ExitStack() as cleanup:
         if threading.current_thread() is threading.main_thread():
-            previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
-            cleanup.callback(signal.signal, signal.SIGTERM, previous_handler)
+            cleanup.enter_context(interrupting())
         yield show
