@@ -138,7 +138,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
 
 
 def needs_real_processes(item: pytest.Item) -> bool:
-    return any(item.path.is_relative_to(TESTS / folder) for folder in ("integration", "live"))
+    return any(item.path.is_relative_to(TESTS / folder) for folder in ("acceptance", "integration", "live"))
 
 
 @pytest.fixture(scope="session", autouse=True)
