@@ -6,6 +6,7 @@ A test without an assertion relies on the checks that follow every test, which c
 import pytest
 
 from raft_bench.api import Cluster, Link, Mode, NodeSettings, Settings, cuts
+from raft_bench.konsul import LEADER_CHANGES, metric
 from tests.integration.steps import (
     LONG_LEASE,
     append_without_replicating,
@@ -94,4 +95,8 @@ def test_a_vote_that_arrives_in_the_next_term_does_not_count(cluster: Cluster) -
 
     cluster.wait(2 * QUICK_ELECTIONS.election_timeout_s)
     begin_election(cluster, candidate, pre_voter=other)
+    changes_before = metric(cluster, candidate, LEADER_CHANGES)
     deliver_only(cluster, Link(late_voter, candidate))
+
+    changes = metric(cluster, candidate, LEADER_CHANGES)
+    assert changes == changes_before, "a vote from an earlier term elected a leader (Raft §5.2)"

@@ -21,7 +21,7 @@ CONTROLS = {
     "erase_on_stale_append": ("arrive_twice", "would be deleted"),
     "forget_term": ("crash_of_all_nodes", "the persisted term is 0"),
     "forget_vote": ("crash_of_all_nodes", "vote_is_persistent"),
-    "late_votes": ("arrives_in_the_next_term", "election_requires_majority"),
+    "late_votes": ("arrives_in_the_next_term", "a vote from an earlier term"),
     "lease_by_receipt": ("delayed_responses", "two leaders"),
     "local_read": ("majority_confirms", "no later heartbeat had confirmed"),
     "match_not_reset": ("acknowledgement_from_an_earlier_term", "a replica from an earlier term"),
