@@ -22,6 +22,8 @@ The faults are in the sibling package `faults`.
 """
 
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 __version__ = "0.1.0"
 
@@ -29,3 +31,19 @@ PROGRAM = "raft-bench" if sys.argv and sys.argv[0].endswith("raft-bench") else "
 """The command that started the bench, for use in suggestions."""
 FUZZER = "python -m tools.fuzz_node"
 """The command that fuzzes the bundled node. It works only in a checkout of the repository."""
+_option_prefixes: list[str] = []
+
+
+def option_name(name: str) -> str:
+    """Return an option as the running program spells it: "system" is --system, or --cluster-system under pytest."""
+    return next(iter(_option_prefixes), "--") + name
+
+
+@contextmanager
+def option_prefix(prefix: str) -> Iterator[None]:
+    """Set the prefix of `option_name` for all threads. The outermost block wins: it belongs to the user's program."""
+    _option_prefixes.append(prefix)
+    try:
+        yield
+    finally:
+        _option_prefixes.pop()

@@ -10,7 +10,7 @@ from bench.core.analysis.periods import awake_between
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
 from bench.core.timeline import BenchStalled
-from bench.core.verdict import CheckResult, Verdict
+from bench.core.verdict import CheckResult, Remedy, Verdict
 from faults.phrases import counted
 
 MAX_RETRY_DELAY_S = 1.0
@@ -44,9 +44,13 @@ def enough_operations_succeed(evidence: Evidence) -> list[CheckResult]:
             error, _ = errors.most_common(1)[0]
             reason = (
                 f"only {served} of {counted(len(operations), noun)} succeeded, so little was checked "
-                f"(most common error: {error}); check the client, or slow the schedule with --timeout-scale"
+                f"(most common error: {error}); check the client"
             )
-            return [CheckResult(enough_operations_succeed.__name__, Verdict.UNKNOWN, reason)]
+            return [
+                CheckResult(
+                    enough_operations_succeed.__name__, Verdict.UNKNOWN, reason, remedies=(Remedy.TIMEOUT_SCALE,)
+                )
+            ]
     return []
 
 

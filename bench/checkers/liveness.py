@@ -46,7 +46,7 @@ from bench.core.timeline import (
     Stopped,
     ViewsPolled,
 )
-from bench.core.verdict import CheckResult, Verdict, cite, passed
+from bench.core.verdict import CheckResult, Remedy, Verdict, cite, passed
 from bench.core.violation import FailureSignature
 from faults.kinds import KINDS, Bandwidth, Delay, SlowDisk, Toxic
 from faults.links import CLIENT
@@ -330,8 +330,7 @@ def _with_responses_and_advice(outage: Outage, evidence: Evidence) -> CheckResul
     elif any(outage.due_s < period.since_s < ended_s for period in cluster_fault_periods(evidence)):
         result = replace(result, notes=("it ended only after a further fault had begun",))
     else:
-        advice = "the outage ended by itself; raise --timeout-scale only if the system is meant to be that slow"
-        result = replace(result, advice=(advice,))
+        result = replace(result, notes=(*result.notes, "it ended by itself"), remedies=(Remedy.TIMEOUT_SCALE,))
     limit_s = LIMIT_STEP_S * math.ceil(LIMIT_MARGIN * outage.lasted_s / LIMIT_STEP_S)
     return with_expected_advice(result, evidence, Expected(outage=limit_s, fault=causes[0].kind if causes else ""))
 

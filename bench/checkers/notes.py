@@ -38,7 +38,15 @@ from bench.core.timeline import (
     Triggered,
     UnsyncedDataLost,
 )
-from bench.core.verdict import Anomaly, CheckResult, Verdict, by_precedence, distinct_violations, first_violation
+from bench.core.verdict import (
+    Anomaly,
+    CheckResult,
+    Remedy,
+    Verdict,
+    by_precedence,
+    distinct_violations,
+    first_violation,
+)
 from faults.kinds import Cut, DamagedFile, DiskLoss, FailedFsync, FullDisk, PowerLoss, Stop, Target
 from faults.links import Link, Mode
 from faults.phrases import describe_links, listed
@@ -64,7 +72,6 @@ PROTOCOL_ANOMALIES = (
 )
 """The anomalies that reveal a protocol error, such as two leaders. The others show only the effect on clients."""
 EARLY_OUTCOMES = (StallOutcome.CUT_SHORT, StallOutcome.GAVE_UP_WITHOUT_RESTART)
-DIAGNOSE = "to see whether a longer wait or a restart helps, use `replay --diagnose` or `pytest --cluster-diagnose`"
 DISK_FAULTS = (PowerLoss, FailedFsync, FullDisk)
 INTERRUPTED = re.compile(r"\bEINTR\b|[Ii]nterrupted system call")
 
@@ -168,7 +175,7 @@ def with_unread_data(results: Sequence[CheckResult], evidence: Evidence) -> list
     )
     if ended.outcome is StallOutcome.CUT_SHORT:
         note += f": {ended.stall.reason}"
-    noted = replace(worst, notes=(*worst.notes, note), advice=(*worst.advice, DIAGNOSE))
+    noted = replace(worst, notes=(*worst.notes, note), remedies=(*worst.remedies, Remedy.DIAGNOSE))
     return _replacing(results, worst, noted)
 
 

@@ -99,6 +99,15 @@ class Anomaly(StrEnum):
     DECREASING_TERM = "term went back"
 
 
+class Remedy(StrEnum):
+    """An option that may help with a result. The report words the advice, because pytest's options have other names."""
+
+    TIMEOUT_SCALE = "timeout-scale"
+    DIAGNOSE = "diagnose"
+    BACKEND = "backend"
+    WORKLOAD = "workload"
+
+
 class OperationRef(NamedTuple):
     """A reference from a result to an operation of the history."""
 
@@ -157,6 +166,8 @@ class CheckResult:
     """None if `check` and `rule` are the violation's only name."""
     advice: tuple[str, ...] = ()
     """Next steps for the user of the bench. A report for the system's maintainers omits them."""
+    remedies: tuple[Remedy, ...] = ()
+    """The options that the report suggests for another run. `advice` and `reason` never name an option."""
 
     # The subject of the violation. An explanation selects its events by these fields, never by the text above.
     nodes: tuple[str, ...] = field(default=(), compare=False)

@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
+from bench import option_prefix
 from bench.core.case import PROFILES
 from bench.runs.folders import runs_path
 from bench.scenarios.known_bugs import BUGS
@@ -14,6 +15,7 @@ from bench.search.seeds import select_seeds
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from faults.errors import UserError, require_known
 
+PREFIX = "--cluster-"
 NO_SEEDED_BUG = "none"
 """The value of --cluster-seeded-bug that removes a marker's seeded bug."""
 
@@ -35,6 +37,7 @@ class Options(NamedTuple):
 OPTIONS = pytest.StashKey[Options]()
 
 
+@option_prefix(PREFIX)
 def read(config: pytest.Config) -> Options:
     """Return the options from the command line or ini file, with absolute paths. A wrong one raises UsageError."""
 

@@ -12,15 +12,17 @@ from typing import TYPE_CHECKING, Any, Literal, Self
 
 import pytest
 
+from bench import option_prefix
 from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.core.case import PROFILES
 from bench.core.errors import UnsupportedError
 from bench.core.evidence import Evidence
 from bench.core.verdict import CheckResult, Verdict, by_precedence, combined, count_waivers, first_violation
 from bench.pytest_plugin import reporting
-from bench.pytest_plugin.options import NO_SEEDED_BUG, OPTIONS
+from bench.pytest_plugin.options import NO_SEEDED_BUG, OPTIONS, PREFIX
 from bench.pytest_plugin.time_limits import TIME_LIMITS
 from bench.report.brief import early_brief
+from bench.report.terminal import reason_and_advice
 from bench.runs import store
 from bench.runs.checking import CRASHED, OUTCOME, check_last_test
 from bench.runs.manifest import RunKind
@@ -52,7 +54,8 @@ PER_TEST = ("needs", "skip_inconclusive")
 def as_test_outcome() -> Iterator[None]:
     """Turn a missing capability into a skip, and another user error into a failure without a traceback."""
     try:
-        yield
+        with option_prefix(PREFIX):
+            yield
     except UnsupportedError as error:
         raise pytest.skip.Exception(str(error), _use_item_location=True) from None
     except UserError as error:
@@ -128,7 +131,7 @@ class ClusterRun:
         """Start the cluster, and stop it when the block ends at the latest. Raises UserError if it cannot start."""
         # With --pdb, a failure callback only leaves the faults active. `after_test` keeps the cluster for the prompt.
         on_failure = (lambda *_: None) if self._is_for_pdb else self._keep_cluster
-        with mute_drivers(), self._exits:
+        with option_prefix(PREFIX), mute_drivers(), self._exits:
             announce = self._exits.enter_context(announcing(self._owner, self._spec.manifest.backend))
             spec = replace(self._spec, diagnose=self._options.diagnose, announce=announce)
             self._session = self._exits.enter_context(open_run(spec, self._options.runs, on_failure))
@@ -386,7 +389,7 @@ def _fail_or_warn(result: CheckResult, folder: Path, *, has_report: bool = True)
     if result.verdict.is_failure:
         pytest.fail(headline if has_report else f"{headline}; see {folder}", pytrace=False)
     if result.verdict is Verdict.UNKNOWN:
-        warnings.warn(f"{headline}; see {folder}", stacklevel=1)
+        warnings.warn(f"{result.verdict} {result.check}: {reason_and_advice(result)}; see {folder}", stacklevel=1)
 
 
 def report_or_discard(config: pytest.Config, run: Run) -> None:

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path
 
+from bench import option_name
 from bench.checkers.liveness import NEVER_ENDED
 from bench.checkers.suspects import OLD_READS
 from bench.core.analysis.periods import appeared_in_recovery, round_of
@@ -22,7 +23,6 @@ from bench.report.log_excerpts import LINES, application_excerpts, node_excerpt,
 from bench.report.run_view import RunView
 from bench.report.stacks import MAX_STACKS, stuck_nodes
 from bench.runs import store
-from bench.runs.manifest import RunKind
 from bench.runs.outcomes import STOPPED
 from bench.systems.stacks import hook_files
 
@@ -73,7 +73,7 @@ def early_brief(folder: Path, evidence: Evidence, result: CheckResult) -> str:
     run = store.read(folder)
     view = RunView(run, evidence, (result,), None, list(read_log(run)))
     notes = tuple("the outage is still going on" if note == NEVER_ENDED else note for note in result.notes)
-    lines = brief(view, [replace(result, notes=notes, advice=())], "")
+    lines = brief(view, [replace(result, notes=notes, advice=(), remedies=())], "")
     lines[-1] = f"the run continues, and then writes the report: {terminal.relative_path(run.report)}"
     return "\n".join(lines)
 
@@ -130,7 +130,7 @@ def _paths(view: RunView, replay: str) -> list[str]:
     if view.run.manifest.has_stack_hooks:
         lines.insert(0, hook_files.NOTE)
     if any(result.rule == STOPPED for result in view.results):
-        option = "--cluster-diagnose" if view.run.manifest.kind is RunKind.TEST else "--diagnose"
+        option = option_name("diagnose")
         lines.insert(0, f"the run stopped at this violation, without a recovery phase; {option} runs it to its end")
     if replay:
         lines.append(f"replay: {replay}")

@@ -4,7 +4,7 @@ import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
-from bench import FUZZER, PROGRAM
+from bench import FUZZER, PROGRAM, option_name
 from bench.checkers import views
 from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.cluster.recovery.checklist import NEEDS_DIAGNOSIS, ChecklistRow, CheckState, recovery_checks
@@ -17,6 +17,7 @@ from bench.core.text import event_listing
 from bench.core.timeline import ApplicationStopped, RoundEnded, Signalled
 from bench.core.verdict import (
     CheckResult,
+    Remedy,
     Verdict,
     Visibility,
     by_precedence,
@@ -41,6 +42,12 @@ from faults.phrases import listed, times
 MAX_TIMELINE_LINES = 60
 """A longer timeline is cut to its first HEAD_LINES lines and its end."""
 HEAD_LINES = 10
+REMEDIES = {
+    Remedy.TIMEOUT_SCALE: "raise {} only if the system is meant to be that slow",
+    Remedy.DIAGNOSE: "to see whether a longer wait or a restart helps, replay the run with {}",
+    Remedy.BACKEND: "to run on real processes, add {} live",
+    Remedy.WORKLOAD: "to check that workload in full, pick it with {}",
+}
 
 
 def explain(run: StoredRun, *, whole: bool = False) -> str:
@@ -248,7 +255,18 @@ def result(result: CheckResult, evidence: Evidence | None = None, system: str = 
 
 def advice(items: Iterable[CheckResult]) -> list[str]:
     """Return the results' distinct advice lines. Print them after the evidence: following advice can hide a bug."""
-    return list(dict.fromkeys(f"advice: {line}" for item in items for line in item.advice))
+    return list(dict.fromkeys(f"advice: {line}" for item in items for line in advice_of(item)))
+
+
+def advice_of(result: CheckResult) -> tuple[str, ...]:
+    """Return the next steps after this result, with the options of the program that the user is running."""
+    remedies = (REMEDIES[remedy].format(option_name(remedy)) for remedy in result.remedies)
+    return (*remedies, *result.advice)
+
+
+def reason_and_advice(result: CheckResult) -> str:
+    """Return the result as one line, for a message that has no report below it."""
+    return "; ".join((result.reason, *advice_of(result)))
 
 
 def repeat_command(run: StoredRun) -> str:

@@ -4,7 +4,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from bench import FUZZER, PROGRAM
+from bench import FUZZER, PROGRAM, option_name
 from bench.checkers.preconditions import assumed_precondition
 from bench.core.case import Case
 from bench.core.steps import SetVersion, Steps
@@ -34,7 +34,7 @@ def _trusted(case: Case, file: Path, system: SystemSpec | None) -> Case:
         raise UserError(f"{file}: {problem}; write it as a test, and read that first: {PROGRAM} show RUN --as-test")
     for step in (*case.body.entries, *(case.found.body.entries if case.found else ())):
         if isinstance(step, SetVersion) and not SystemSpec.parse(step.system).is_trusted(system):
-            advice = "if you trust it, add it to --system after a comma"
+            advice = f"if you trust it, add it to {option_name('system')} after a comma"
             raise UserError(f"{file}: refusing the version {step.system!r}: it can run any code; {advice}")
     if system is not None:
         return case.on(str(system))
@@ -48,8 +48,7 @@ def _trusted(case: Case, file: Path, system: SystemSpec | None) -> Case:
             raise UserError(f"{file}: {error}") from error
     raise UserError(
         f"{file}: refusing the system {case.system!r}: a case may name only a shipped system, a release and options of "
-        "one word, because anything else can run any code; if you trust it, pass it with --system "
-        "(in pytest: --cluster-system)"
+        f"one word, because anything else can run any code; if you trust it, pass it with {option_name('system')}"
     )
 
 

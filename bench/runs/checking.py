@@ -24,7 +24,7 @@ from bench.core.operations import Access, Operation
 from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded
 from bench.core.user_code.timeouts import Limit, TimeLimitError, time_limit, time_limits
 from bench.core.user_code.tracebacks import line_of, user_traceback
-from bench.core.verdict import Check, CheckResult, Verdict, Visibility, by_precedence
+from bench.core.verdict import Check, CheckResult, Remedy, Verdict, Visibility, by_precedence
 from bench.core.workload import Workload
 from bench.runs.check_table import BUILT_IN_CHECKS, OF_WORKLOADS, SKIP_NOTICES, TRACE_CHECKS, AnyCheck, table
 from bench.runs.manifest import RunKind
@@ -213,8 +213,7 @@ def _other_workloads(evidence: Evidence, checks: Collection[AnyCheck]) -> Iterat
             unchecked.difference_update(workload.request_types)
             yield from _results_of(workload.checks, evidence, run_check)
             reason = f"clients also ran the workload {workload.name}, which was not checked for lost writes"
-            advice = f"pick it with --workload {workload.name}"
-            yield CheckResult("workload_is_checked", Verdict.UNKNOWN, f"{reason}; {advice}")
+            yield CheckResult("workload_is_checked", Verdict.UNKNOWN, reason, remedies=(Remedy.WORKLOAD,))
 
 
 def run_check(check: AnyCheck, evidence: Evidence, limit: Limit = lambda: time_limit(LIMIT_S)) -> list[CheckResult]:

@@ -39,7 +39,7 @@ from bench.core.timeline import (
 )
 from bench.core.user_code.timeouts import TimeLimitError, time_limit
 from bench.core.user_code.tracebacks import is_raised_by_user
-from bench.core.verdict import CheckResult, Verdict, by_precedence, combined, count_waivers, first_violation
+from bench.core.verdict import CheckResult, Remedy, Verdict, by_precedence, combined, count_waivers, first_violation
 from bench.runs import checking, store
 from bench.runs.checking import OUTCOME
 from bench.runs.outcomes import FAILED_WAIT, NEVER_SERVED, STOPPED, TIME_LIMIT, Phase, classify, timeout_fails_test
@@ -61,7 +61,8 @@ UNFINISHED_RECOVERY = CheckResult(OUTCOME, Verdict.ERROR, "the recovery phase di
 UNCONFIRMED = CheckResult(
     OUTCOME,
     Verdict.ERROR,
-    "recovery was cut short by a violation that the final checks did not confirm; repeat with --diagnose",
+    "recovery was cut short by a violation that the final checks did not confirm",
+    remedies=(Remedy.DIAGNOSE,),
 )
 SKIPPED_RECOVERY = CheckResult(OUTCOME, Verdict.UNKNOWN, "recovery was not checked: the run hit an ignored failure")
 

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from bench import option_prefix
 from bench.runs import store
 from bench.runs.runner import Run
 from bench.systems.spec import SystemSpec
@@ -31,7 +32,8 @@ def replay_scenario(file: Path, system: SystemSpec, runs: Path, *, timeout_scale
         patch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
         patch.delenv("PYTEST_ADDOPTS", raising=False)
         patch.delenv("PYTEST_PLUGINS", raising=False)
-        status = pytest.main([str(file), *ISOLATED, *PLUGINS, *QUIET, *options], plugins=[result])
+        with option_prefix("--"):
+            status = pytest.main([str(file), *ISOLATED, *PLUGINS, *QUIET, *options], plugins=[result])
     if result.folder and status in (pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED):
         run = Run.of_stored(store.read(result.folder))
         if run.verdict.exit_status or not result.problems:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Literal, Protocol
 import msgspec
 from msgspec import Meta
 
+from bench import PROGRAM
 from bench.backends.live.capabilities import why_unsupported_here
 from bench.checkers.fault_coverage import some_fault_hit
 from bench.cluster.cluster import Cluster
@@ -21,7 +22,7 @@ from bench.core.case import Case, LoadSize, Plan, Rounds, Settings, TimeoutScale
 from bench.core.evidence import Evidence
 from bench.core.schedule import Admin, Schedule
 from bench.core.steps import Steps, Wait
-from bench.core.verdict import Check, CheckResult, Verdict, Visibility
+from bench.core.verdict import Check, CheckResult, Remedy, Verdict, Visibility
 from bench.core.violation import Precondition
 from bench.core.workload import Workload
 from bench.runs import checking
@@ -261,7 +262,8 @@ def _for_rounds(spec: RunSpec, body: Rounds, of_load: Sequence[str], known: Mapp
     needs = dict.fromkeys(of_load)
     for number, planned in enumerate(body.rounds):
         if planned.name not in known:
-            raise UserError(f"there is no round {planned.name!r}; see `list --all`, or pass its file with --rounds")
+            advice = f"see `{PROGRAM} list --all`, or pass its file with `replay --rounds` or `run_rounds(file=...)`"
+            raise UserError(f"there is no round {planned.name!r}; {advice}")
         if known[planned.name].place == "start" and (number or planned.modifier):
             raise UserError(f"cannot run {planned.pair}: it starts the nodes; put it first, without a modifier")
         needs |= dict.fromkeys(known[planned.name].needs)
@@ -306,8 +308,9 @@ def _without_unmet_needs(case: Case, system: SystemSpec, backend: str) -> tuple[
     retries = schedule.retries and not why_unsupported("deduplication")
     case = case.with_body(faults=schedule.without(unmet).faults, retries=retries)
     if unmet and not any(isinstance(action, Fault | Admin) for action in case.schedule.faults):
-        advice = "add --backend live" if backend != "live" else "see the SKIPPED checks"
-        skipped.append(CheckResult(some_fault_hit.__name__, Verdict.UNKNOWN, f"every fault was left out; {advice}"))
+        reason = "every fault was left out; see the SKIPPED checks"
+        remedies = () if backend == "live" else (Remedy.BACKEND,)
+        skipped.append(CheckResult(some_fault_hit.__name__, Verdict.UNKNOWN, reason, remedies=remedies))
     return case, skipped
 
 

@@ -18,6 +18,7 @@ from pathlib import Path
 from pkgutil import resolve_name
 from typing import TYPE_CHECKING, Any
 
+from bench import option_name
 from bench.systems.files import digest_of
 from faults.errors import UserError
 
@@ -140,7 +141,8 @@ class SystemSpec:
         if workload is None:
             return self
         if self.source in (BUNDLED, COMMAND):
-            raise UserError("cannot pick a workload: only a system config can have several; name one with --system")
+            advice = f"name one with {option_name('system')}"
+            raise UserError(f"cannot pick a workload: only a system config can have several; {advice}")
         return replace(self, variants=tuple((*words, WORKLOAD_OPTION + workload) for words in self.variants))
 
     def with_additions(self, arguments: Sequence[str], lines: Sequence[str]) -> SystemSpec:

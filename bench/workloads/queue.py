@@ -20,7 +20,7 @@ from bench.core.analysis.periods import after_awake
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
 from bench.core.text.phrases import short
-from bench.core.verdict import Anomaly, CheckResult, Verdict, passed
+from bench.core.verdict import Anomaly, CheckResult, Remedy, Verdict, passed
 from bench.core.workload import OpGenerator, Workload
 from faults.phrases import counted, some_of, times
 
@@ -249,7 +249,8 @@ def no_message_is_lost(evidence: Evidence) -> CheckResult:
     elif overdue := messages.overdue():
         return _loss(check, messages, overdue[0], empty, summary)
     else:
-        doubt = "they may still be redelivered; shorten the system's redelivery timeout, or raise --timeout-scale"
+        doubt = "they may still be redelivered; shorten the system's redelivery timeout"
+        return CheckResult(check, Verdict.UNKNOWN, f"{summary}; {doubt}", remedies=(Remedy.TIMEOUT_SCALE,))
     return CheckResult(check, Verdict.UNKNOWN, f"{summary}; {doubt}")
 
 

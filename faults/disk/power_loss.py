@@ -449,7 +449,9 @@ class SyncTracker:
         if self._tracking_error:
             return f"the bench could not track a sync ({self._tracking_error})"
         if file.bypass:
-            return f"the bench cannot track {file.bypass}; use plain writes and fsync, or --faults -power_loss"
+            return (
+                f"the bench cannot track {file.bypass}; use plain writes and fsync, or leave out the fault power_loss"
+            )
         if file.is_too_large:
             return f"it is too large to track; configure files of less than {self._max_bytes >> 20} MB in all"
         if file.copy_is_stale:

@@ -1,5 +1,6 @@
 """The capabilities that live clusters lack: always, on this machine, or for a given system."""
 
+from bench import option_name
 from bench.backends.live.monitoring.prometheus import find_prometheus
 from bench.core.capabilities import CAPABILITIES, NEEDS_INTERCEPTOR, NOT_LIVE
 from bench.systems.spec import SystemSpec
@@ -14,7 +15,7 @@ from faults.syscalls import seccomp
 def why_unsupported_here(need: str, system: SystemSpec) -> str | None:
     """Return why this machine or the versions in `system` rule out the capability `need`, or None."""
     if need == "upgrades" and len(set(system.versions)) < 2:
-        return "there is only one version; name two, as in --system etcd@3.5.17,etcd@3.6.14"
+        return f"there is only one version; name two, as in {option_name('system')} etcd@3.5.17,etcd@3.6.14"
     if need in ("packet_drops", "strand"):
         return why_no_packet_drops()
     if need == "clock_jump":

@@ -4,6 +4,7 @@ import contextlib
 from collections.abc import Callable, Collection, Iterator, Mapping
 from pathlib import Path
 
+from bench import option_name
 from bench.checkers.liveness import recovery_deadline_s
 from bench.cluster.backend.protocol import Backend, DeferredStart
 from bench.cluster.backend.state import Lifecycle
@@ -61,7 +62,7 @@ def await_formed(
             raise WaitTimeoutError(f"{problem}; {mistake}") from None
         if half_closed := next(select(backend.timeline, HalfClosed), None):
             problem += f"; {half_closed.effect}"
-        advice = f"see {log} for the nodes' errors, or raise --timeout-scale if they are only slow"
+        advice = f"see {log} for the nodes' errors, or raise {option_name('timeout-scale')} if they are only slow"
         raise WaitTimeoutError(f"{problem}; {advice}") from None
 
 

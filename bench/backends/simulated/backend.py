@@ -7,6 +7,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from bench import option_name
 from bench.backends.simulated.clients import SimulatedClientGroup
 from bench.backends.simulated.mechanisms import SimulatedDisks, SimulatedProcesses
 from bench.backends.simulated.observer import Observer
@@ -62,7 +63,7 @@ class SimulatedBackend(Backend):
         Raises LookupError for an unknown seeded bug, and UserError for a third-party system.
         """
         if reason := SystemSpec.parse(plan.system).why_not_simulated:
-            raise UserError(f"{reason}; add --backend live")
+            raise UserError(f"{reason}; add {option_name('backend')} live")
         state = ClusterState(
             plan,
             recorder,

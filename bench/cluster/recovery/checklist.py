@@ -27,7 +27,7 @@ from bench.core.analysis.views import Disagreement
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Request
 from bench.core.timeline import RecoveryBegan, RecoveryFinished, ViewsPolled
-from bench.core.verdict import CheckResult, Verdict
+from bench.core.verdict import CheckResult, Remedy, Verdict
 from bench.core.workload import Workload, each_served
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value import KEY_VALUE
@@ -85,7 +85,7 @@ SERVICE_CHECKS = (RecoveryCheck.WRITE, RecoveryCheck.READ, RecoveryCheck.FUNCTIO
 SERVING_STATES = (MemberState.MEMBER, MemberState.DAMAGED)
 ADVICE = {
     RecoveryCheck.FUNCTION: "the checks that need this function tested nothing, so fix the client",
-    RecoveryCheck.ROUNDS: "if the system is only slow, raise --timeout-scale",
+    RecoveryCheck.ROUNDS: "the system may only be slow",
 }
 STOP_CAUSES = {
     timeline.StopCause.ERROR: "the error of a round",
@@ -94,8 +94,8 @@ STOP_CAUSES = {
 }
 BY_DESIGN = 'if it never serves, list it in `learners` of [status], or add served_by = "leader"'
 LIST_LIVE_MEMBERS = "let `members` return only the nodes that count as alive, or wait with `wait_until_dropped`"
-NEEDS_DIAGNOSIS = "the run had already failed, so the recovery phase paused no nodes; --diagnose does"
-NEEDS_PAUSE = "this check must pause other nodes; the system config or --faults leaves that out"
+NEEDS_DIAGNOSIS = "the run had already failed, so the recovery phase paused no nodes"
+NEEDS_PAUSE = "this check must pause other nodes; the system config or the case leaves that out"
 REPORT_IT = "the recovery phase omitted this step, which is a bug in the bench; please report it"
 
 
@@ -347,7 +347,7 @@ class RecoveryChecklist:
         if not any(self._evidence.records(timeline.RoundsPlanned)):
             return CheckState.SKIPPED, "only the cases of `explore` end with that restart"
         if set(RESTART_OF_ALL).intersection(self._began.lacks):
-            return CheckState.SKIPPED, "the system config or --faults leaves that restart out"
+            return CheckState.SKIPPED, "the system config or the case leaves that restart out"
         if cause := _cause_of_early_end(self._evidence):
             return CheckState.SKIPPED, f"{cause} has ended the run before that restart"
         if self._began.precedes_restart:
@@ -532,7 +532,8 @@ def recovery_checks_pass(evidence: Evidence) -> list[CheckResult]:
     elif inconclusive:
         reason = f"{summarize(inconclusive)}; {ADVICE.get(inconclusive[0].check, REPORT_IT)}"
         lacks_only_rounds = all(row.check is RecoveryCheck.ROUNDS for row in inconclusive)
-        result = CheckResult(CHECK, Verdict.UNKNOWN if lacks_only_rounds else Verdict.ERROR, reason)
+        remedies = (Remedy.TIMEOUT_SCALE,) if lacks_only_rounds else ()
+        result = CheckResult(CHECK, Verdict.UNKNOWN if lacks_only_rounds else Verdict.ERROR, reason, remedies=remedies)
     elif views.have_ignored_partition(evidence) and not has_served:
         unchanged = [row for row in rows if row.check is RecoveryCheck.MEMBERS]
         result = CheckResult(CHECK, Verdict.UNKNOWN, f"{summarize(unchanged)}; {LIST_LIVE_MEMBERS}")

@@ -13,6 +13,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from bench import option_name
 from bench.checkers.liveness import recovery_deadline_s
 from bench.cluster.cluster import Cluster
 from bench.cluster.recovery.checklist import RESTART_OF_ALL
@@ -90,7 +91,7 @@ class RoundRunner:
             self._cluster.wait_for_writes(WARM_UP_WRITES * len(clients.nodes))
             clients.adapt_timeout()
         except WaitTimeoutError as error:
-            advice = "check the client and the nodes' logs, or raise --timeout-scale"
+            advice = f"check the client and the nodes' logs, or raise {option_name('timeout-scale')}"
             problem = f"{error.problem} ({self._describe_start()}); {advice}"
             if writes:
                 raise UserError(problem) from None

@@ -97,7 +97,7 @@ class _Finding:
             "name": self.signature,
             "cases": count(self.seeds),
             "reason": violation.reason,
-            "notes": violation.notes + violation.advice,
+            "notes": violation.notes + terminal.advice_of(violation),
             "report": self.report,
             "replay": self.replay_command(),
             "round": detection_phase(self.failure),
@@ -180,6 +180,7 @@ class SearchReport:
             verdict=self._result.verdict,
             totals=[*self._totals(is_whole=True), *_footer(self._summary.coverage)],
             violations=violations,
+            advice_of=terminal.advice_of,
             rounds=self._summary.rounds,
             changes=self._summary.best_changes(),
             skipped=self._summary.skip_reasons(),
@@ -207,7 +208,7 @@ class SearchReport:
             yield f"not counted here: {lost} with a violation on a lost worker"
         coverage = self._summary.coverage
         runs = self._search.totals.runs(decided=False)
-        undecided = [f"no verdict for {run.folder.name}: {run.decisive.reason}" for run in runs]
+        undecided = [f"no verdict for {run.folder.name}: {terminal.reason_and_advice(run.decisive)}" for run in runs]
         yield from undecided if is_whole else undecided[:MAX_UNDECIDED_SHOWN]
         if self._search.totals.interrupted and not (self._search.totals.executed or self._search.done_earlier):
             return  # Every figure would be 0.

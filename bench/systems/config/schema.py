@@ -21,6 +21,7 @@ import jmespath
 import msgspec
 from msgspec import inspect
 
+from bench import option_name
 from bench.checkers.logs import LogPatterns
 from bench.core import encodings
 from bench.core.body import MAX_NODES
@@ -717,7 +718,7 @@ def read(file: Path) -> SystemConfig:
     """Load a TOML system config, merged with the one it `extends`. Raises UserError if it is unreadable or invalid."""
     if not file.is_file():
         problem = "not a file" if file.exists() else "not there"
-        raise UserError(f"{file} is {problem}; use --system to select another file")
+        raise UserError(f"{file} is {problem}; use {option_name('system')} to select another file")
     try:
         with file.open("rb") as stream:
             content = stream.read(MAX_FILE_BYTES + 1)

@@ -21,6 +21,7 @@ from bench.core.steps import Restart, StartClients, Step, Steps, StopClients, Wa
 from bench.core.text.phrases import without_middle
 from bench.core.timeline import Record, Remark, UntrackedSyscall, select
 from bench.core.verdict import CheckResult, Verdict, by_precedence, distinct_violations, first_violation, signature
+from bench.report.terminal import advice_of
 from bench.runs import checking, store
 from bench.runs.check_table import AnyCheck
 from bench.runs.manifest import RunKind
@@ -364,7 +365,7 @@ class _Steps:
         result = by_precedence(results)[0]
         if result.verdict.exit_status:
             problem = f"{result.verdict}: {result.reason}"
-            evidence = [*result.notes, *result.advice, *self._failed_requests()]
+            evidence = [*result.notes, *advice_of(result), *self._failed_requests()]
             if result.verdict is not Verdict.INVALID:
                 raise StepError(problem, evidence=evidence)
             advice = (

@@ -483,6 +483,7 @@ def test_an_outage_that_never_ended_is_not_said_to_have_ended() -> None:
     result = check_history(requests(), *active(Pause("n3"), 1, 25))
     assert result.notes == ("the outage lasted until the end of the run",)
     assert not result.advice
+    assert not result.remedies
 
 
 @pytest.mark.parametrize("fault", [Pause("alice"), Cut(sources=("alice",))])
@@ -497,6 +498,7 @@ def test_an_outage_that_lasts_until_a_heal_gets_no_advice_to_accept_it() -> None
     result = check_history(history, *active(Pause("n3"), 1, 21), *active(FullDisk("n1"), 1, 1.5))
     assert result.verdict is Verdict.OUTAGE
     assert not result.advice
+    assert not result.remedies
 
 
 def test_outages_under_different_faults_stay_apart() -> None:

@@ -2,6 +2,8 @@
 
 import pytest
 
+from bench.report.terminal import explain
+from bench.runs import store
 from tests.unit.bench.pytest_plugin.sessions import run
 
 
@@ -56,6 +58,19 @@ def test_it(cluster): pass
     assert list(pytester.path.glob("runs/test_it/*/report.html"))
 
 
+@pytest.mark.parametrize("verdict", ["OUTAGE", "UNKNOWN"])
+def test_advice_names_the_option_of_pytest(pytester: pytest.Pytester, verdict: str) -> None:
+    tests = f"""
+from bench.core.verdict import Remedy
+def slow(evidence): return CheckResult("slow", Verdict.{verdict}, "it was slow", remedies=(Remedy.TIMEOUT_SCALE,))
+@pytest.mark.cluster(1, checks=[slow])
+def test_it(cluster): pass
+"""
+    run(pytester, tests).stdout.fnmatch_lines(["* --cluster-timeout-scale *"])
+    (stored,) = store.runs_in(pytester.path / "runs").runs
+    assert " --timeout-scale " in explain(stored)
+
+
 def test_a_test_with_several_clusters_has_their_worst_verdict(pytester: pytest.Pytester) -> None:
     tests = """
 def test_it(cluster_factory):
@@ -81,7 +96,7 @@ def test_a_missing_program_is_an_error(pytester: pytest.Pytester, monkeypatch: p
         ("'three'", "*nodes*"),
         ("3, 'konsul', 'register'", "*takes only nodes and system by position*"),
         ("spare=-1", "*spare*"),
-        ("workload='magic'", "cannot pick a workload*"),
+        ("workload='magic'", "cannot pick a workload* --cluster-system"),
         ("settings={'timeout_scale': 2}", "*settings*"),
         ("profile='magic'", "there is no profile 'magic'*"),
         ("timeout_scale=0", "*timeout_scale*"),

@@ -235,7 +235,7 @@ def test_an_outage_that_ends_after_a_further_fault_is_not_blamed_on_a_slow_syste
     timeline = *(Started(0, f"n{number}") for number in (1, 2, 3)), *active(Pause("n3"), 28, 39), ScenarioEnded(40)
     (result,) = healthy_majority_is_available(Evidence(history, {}, timeline))
     assert "it ended only after a further fault had begun" in result.notes
-    assert not any("--timeout-scale" in line for line in result.advice)
+    assert not result.remedies
 
 
 @pytest.mark.parametrize(("latency_ms", "is_noted"), [(100, False), (5000, True)])
