@@ -96,6 +96,7 @@ class Cluster:
     * A method that waits raises `WaitTimeoutError` after `timeout_s` seconds, which ``--timeout-scale`` multiplies. The
       default is 20 s or ten election timeouts, whichever is longer, and in a round long enough to prove an outage.
       Time during which the host machine stalls does not count.
+    * A method that acts "until the block ends" needs a ``with`` statement. Without one, the test fails when it ends.
     * Faults can overlap, and end independently. The end of the test or round heals all that are left.
     * A capability that the cluster lacks raises UnsupportedError, which skips the test.
     * All these errors are subclasses of `UserError`.
@@ -321,7 +322,8 @@ class Cluster:
         def accepts(node: str, event: FileSyscall | str) -> bool:
             return isinstance(event, FileSyscall) and selects(node, event)
 
-        return self.backend.watching(Watch(Trigger("*", after=after), accepts, action or (lambda _: None)), needs)
+        watch = Watch(Trigger("*", after=after), accepts, action or (lambda _: None))
+        return self.injector.must_enter(self.backend.watching(watch, needs), "watch_files watched nothing")
 
     # Processes, disks and clocks
 
@@ -610,8 +612,9 @@ class Cluster:
         self.background_clients.append(group)
         return group
 
-    @contextlib.contextmanager
-    def run_clients(self, workload: str | Sequence[OpGenerator] | None = None, **options: Any) -> Iterator[ClientGroup]:
+    def run_clients(
+        self, workload: str | Sequence[OpGenerator] | None = None, **options: Any
+    ) -> AbstractContextManager[ClientGroup]:
         """Run `start_clients` with `workload` and `options` until the block ends, then wait for the last responses.
 
             with cluster.run_clients("register", clients=5):
@@ -619,6 +622,10 @@ class Cluster:
 
         The block's value is that of `start_clients`.
         """
+        return self.injector.must_enter(self._running_clients(workload, **options), "run_clients started no client")
+
+    @contextlib.contextmanager
+    def _running_clients(self, workload: str | Sequence[OpGenerator] | None, **options: Any) -> Iterator[ClientGroup]:
         group = self.start_clients(workload, **options)
         try:
             yield group
@@ -716,7 +723,8 @@ class Cluster:
             self._client_by_thread[thread] = next(self.backend.client_numbers)
             self.timeline.record(RecordingBegan(self.now_s, self._client_by_thread[thread]))
         request = Invoke(function, arguments, access)
-        return recording(self.backend, self._client_by_thread[thread], self.resolve(node), request)
+        block = recording(self.backend, self._client_by_thread[thread], self.resolve(node), request)
+        return self.injector.must_enter(block, f"record({function!r}) recorded nothing")
 
     def share_keys(self, *keys: str) -> None:
         """Declare that your own clients and applications write these keys, and none of the test's others.

@@ -43,6 +43,7 @@ from faults.phrases import counted, listed
 MAX_CALLS_SHOWN = 12
 """The maximum number of file syscall patterns in the message of a missed trigger. More would not fit a line."""
 
+T = TypeVar("T")
 F = TypeVar("F", bound=Fault)
 Resolve = Callable[[str], str]
 OnError = Callable[[BaseException], bool]
@@ -72,7 +73,7 @@ class Injector:
         self._on_error = on_error
         self._backend = backend
         self._injections: list[Injection] = []
-        self._unentered: list[Fault] = []
+        self._unentered: dict[object, str] = {}
         self._numbers = itertools.count()
         self._lock = threading.Lock()
         self.keep_on_failure = KeepOnFailure(self._note_error)
@@ -134,28 +135,26 @@ class Injector:
         return +amounts
 
     def block(self, fault: AnyFault, wait_s: float = 0.0) -> AbstractContextManager[tuple[Target, ...]]:
-        """Return a context manager that injects the fault, and on exit waits up to `wait_s` for its trigger, if any.
+        """Return a context manager that injects the fault, and on exit waits up to `wait_s` for its trigger, if any."""
+        return self.must_enter(self.during(fault, wait_s=wait_s), f"a fault never began ({fault.phrase})")
 
-        `check_blocks` raises if the caller never enters it.
-        """
+    def must_enter(self, manager: AbstractContextManager[T], problem: str) -> AbstractContextManager[T]:
+        """Wrap a context manager of the public API, so that `check_blocks` reports `problem` unless it is entered."""
 
         @contextlib.contextmanager
-        def enter() -> Iterator[tuple[Target, ...]]:
-            self._unentered.remove(fault)
-            with self.during(fault, wait_s=wait_s) as targets:
-                yield targets
+        def enter() -> Iterator[T]:
+            self._unentered.pop(manager, None)
+            with manager as value:
+                yield value
 
-        self._unentered.append(fault)
+        self._unentered[manager] = problem
         return enter()
 
     def check_blocks(self) -> None:
         """Raise UserError if the test called a method such as `Cluster.inject` without a ``with`` statement."""
-        if self._unentered:
-            phrase = self._unentered[0].phrase
+        if problems := list(self._unentered.values()):
             self._unentered.clear()
-            raise UserError(
-                f"a fault never began ({phrase}): the call returns a context manager; use it in a `with` statement"
-            )
+            raise UserError(f"{problems[0]}: the call returns a context manager; use it in a `with` statement")
 
     @contextlib.contextmanager
     def during(

@@ -10,7 +10,7 @@ import random
 import statistics
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from bench.cluster.backend.protocol import ClientGroup, running
 from bench.cluster.cluster import Cluster
@@ -19,6 +19,8 @@ from bench.core.case import LoadSize
 from bench.core.operations import Operation, Request, TakeSnapshot
 from bench.core.workload import FULL_SPEED, ClientGenerator, OpGenerator, Rate, Workload, until_done
 from faults.arguments import converts_method_arguments
+
+T = TypeVar("T")
 
 WRITES_PER_S = 40
 """The approximate total rate of the fast writers. Every write slows the checks, and the nodes share a few cores."""
@@ -145,29 +147,27 @@ class Load:
         if len(writes) < goal and cluster.backend.clock.awake_s >= deadline_s:
             cluster.annotate(f"the log may not be compacted: {goal - len(writes):.0f} more writes would take too long")
 
-    @contextlib.contextmanager
-    def flooded(self, writers: int, value_bytes: int = 0, on: Collection[str] = ()) -> Iterator[None]:
+    def flooded(
+        self, writers: int, value_bytes: int = 0, on: Collection[str] = ()
+    ) -> AbstractContextManager[ClientGroup]:
         """Add full-speed writers during the block, `on` these nodes (default: the one that served the last write)."""
         last_served = [write.node for write in self._cluster.history.writes[-1:]]
         nodes = list(map(self._cluster.resolve, on)) or last_served or self.nodes
         generators = [self._clients.writer(value_bytes) for _ in range(writers)]
-        with running(self._cluster.backend.client_group(generators, nodes, FLOOD_RATE)):
-            yield
+        return self._block("flooded", self._running(generators, nodes, FLOOD_RATE))
 
-    @contextlib.contextmanager
-    def contended(self, clients: int) -> Iterator[ClientGroup]:
+    def contended(self, clients: int) -> AbstractContextManager[ClientGroup]:
         """Run more clients of the workload, which race for the same keys, at full speed during the block."""
         generators = [self._clients.workload_client() for _ in range(clients)]
-        with running(self._cluster.backend.client_group(generators, self.nodes, FULL_SPEED)) as group:
-            yield group
+        return self._block("contended", self._running(generators, self.nodes, FULL_SPEED))
 
     def slowed(self) -> AbstractContextManager[None]:
         """Stop the fast clients during the block. The few slow clients, which have the full timeout, keep running."""
-        return self._clients.mixed(fast=False)
+        return self._block("slowed", self._clients.mixed(fast=False))
 
     def paused(self) -> AbstractContextManager[None]:
         """Send no new request during the block. Requests in flight still complete."""
-        return self._clients.mixed(fast=False, slow=False)
+        return self._block("paused", self._clients.mixed(fast=False, slow=False))
 
     def only_reading(self, nodes: Collection[str] = ()) -> AbstractContextManager[None]:
         """Send no new write to these nodes (default: all) during the block, if the workload can read a key.
@@ -175,7 +175,17 @@ class Load:
         A write that cannot commit blocks the reads of some nodes, and so hides their stale results.
         """
         read_only = frozenset(map(self._cluster.resolve, nodes or self.nodes))
-        return self._clients.mixed(read_only=read_only)
+        return self._block("only_reading", self._clients.mixed(read_only=read_only))
+
+    @contextlib.contextmanager
+    def _running(
+        self, generators: Iterable[ClientGenerator], nodes: Sequence[str], rate: Rate
+    ) -> Iterator[ClientGroup]:
+        with running(self._cluster.backend.client_group(generators, nodes, rate)) as group:
+            yield group
+
+    def _block(self, method: str, manager: AbstractContextManager[T]) -> AbstractContextManager[T]:
+        return self._cluster.injector.must_enter(manager, f"load.{method} did not change the load")
 
 
 class _Mix(NamedTuple):
