@@ -32,6 +32,7 @@ T = TypeVar("T")
 Converter = Callable[[Any], Any]
 
 COLLECTIONS = (tuple, Sequence, Collection, Iterable)
+OR_A_LIST = ", or a list of those"
 TYPE_PHRASES: dict[object, str] = {
     str: "a string",
     int: "a whole number",
@@ -223,7 +224,8 @@ def _to_first_match(converters: Sequence[Converter], is_optional: bool, value: o
             return converter(value)
         except _MismatchError as error:
             expected.append(str(error))
-    raise _MismatchError(" or ".join(expected))
+    distinct = [phrase for phrase in expected if f"{phrase}{OR_A_LIST}" not in expected]
+    raise _MismatchError(" or ".join(distinct))
 
 
 def _convert_each(converter: Converter, values: Iterable[object]) -> tuple[object, ...]:
@@ -244,7 +246,7 @@ def _to_tuple(convert_item: Converter, value: Any) -> tuple[object, ...]:
             return (convert_item(value),)
         except _MismatchError as error:
             if not is_collection:
-                raise _MismatchError(f"{error}, or a list of those") from None
+                raise _MismatchError(f"{error}{OR_A_LIST}") from None
     # The order of a set changes from process to process, and a seed must repeat its run.
     items = sorted(value, key=str) if isinstance(value, set | frozenset) else value
     try:

@@ -16,7 +16,7 @@ import msgspec
 from bench.cluster.backend.injector import Injector
 from bench.cluster.backend.protocol import Backend, ClientGroup, Monitor, Watch
 from bench.cluster.client import Client, Recorded, recording
-from bench.cluster.network import Network
+from bench.cluster.network import Network, Nodes, name_or_list
 from bench.cluster.process import Process, check_name
 from bench.cluster.recovery.attempt import RecoveryAttempt, new_recovery
 from bench.cluster.recovery.convergence import Convergence, differing_views
@@ -56,8 +56,6 @@ from faults.links import CLIENT, UP, Address, Link, peer_links
 from faults.phrases import counted, listed
 
 T = TypeVar("T")
-Nodes = TypeVar("Nodes", str, Sequence[str])
-"""One node, or a list of nodes. A method returns names in the form in which it got them."""
 
 DEFAULT_TIMEOUT_S = 20.0
 """Many times longer than an election of any shipped system, so that a busy machine fails no test."""
@@ -172,9 +170,9 @@ class Cluster:
         self.injector.keep_on_failure.run_deferred()
         return self.backend.resolve(node, key)
 
-    def others(self, *nodes: str) -> list[str]:
+    def others(self, *nodes: Collection[str]) -> list[str]:
         """Return all nodes except `nodes`, in the order of their names."""
-        excluded = set(map(self.injector.resolve, self.injector.name_followers(nodes)))
+        excluded = self.injector.resolve_all(list(itertools.chain(*nodes)))
         return [node for node in self.nodes if node not in excluded]
 
     def members(self) -> tuple[str, ...]:
@@ -208,12 +206,13 @@ class Cluster:
         """Return the `status` of every node, by name."""
         return self.backend.statuses()
 
-    def leader(self) -> NodeStatus | None:
-        """Return the status of the node that claims to lead now, or None, without waiting.
+    def leader(self, *, key: str = "") -> str | None:
+        """Return the name of the node that claims to lead now, or None, without waiting.
 
-        If several nodes do, return the one with the highest term.
+        If several nodes do, return the one with the highest term. In a sharded system, `key` selects the shard.
         """
-        return self.backend.leader()
+        status = self.backend.leader(key)
+        return status.name if status else None
 
     def role(self, node: str) -> str | None:
         """Return the role that `node` reports, or None if it does not respond.
@@ -232,7 +231,7 @@ class Cluster:
 
         If the system reports no indexes, it suffices that the node responds and that there is a leader.
         """
-        leader = self.leader()
+        leader = self.backend.leader()
         status = self.status(node)
         if leader is None or status is None:
             return False
@@ -278,17 +277,17 @@ class Cluster:
         _refuse_schedule(fault)
         return self.injector.begin(fault)
 
-    def heal(self, node: str | None = None, only: type[Fault] = Fault) -> None:
-        """End all faults, or only those of `node` and its links, and wait until the nodes that were down respond.
+    def heal(self, nodes: Collection[str] | None = None, only: type[Fault] = Fault) -> None:
+        """End all faults, or only those of `nodes` and their links, and wait until the nodes that were down respond.
 
-        `only` selects one class of faults. Without `node`, a node that was removed from the cluster stays down.
+        `only` selects one class of faults. Without `nodes`, a node that was removed from the cluster stays down.
         """
         links = list(self.network.state())
-        if node is None:
+        if nodes is None:
             nodes = [*self.injector.nodes_to_heal(), *self.backend.processes.applications]
         else:
-            nodes = [self.injector.resolve(node)]
-            links = [link for link in links if nodes[0] in link]
+            nodes = self.injector.resolve_all(nodes)
+            links = [link for link in links if not set(link).isdisjoint(nodes)]
         self.backend.processes.settle(nodes)
         down = [name for name in nodes if self.injector.active(name) and not self.backend.processes.exists(name)]
         self.injector.heal([*nodes, *links], lambda fault: isinstance(fault, only))
@@ -354,7 +353,7 @@ class Cluster:
         """Resume the paused nodes among `nodes`."""
         names = self._resolve_alive(nodes)
         self.injector.heal(names, lambda fault: isinstance(fault, Pause))
-        return _name_or_list(nodes, names)
+        return name_or_list(nodes, names)
 
     def start(self, nodes: Nodes, *, wait: bool = True) -> Nodes:
         """Make `nodes` run: start those that are down, resume those that are paused, and repair their disks.
@@ -379,7 +378,7 @@ class Cluster:
             if is_restart:
                 self.backend.state.require("restart")
             await_restarted(self.backend, names)
-        return _name_or_list(nodes, names)
+        return name_or_list(nodes, names)
 
     def restart(self, nodes: Nodes, *, wipe: bool = False, older: bool = False, without: str = "") -> Nodes:
         """Kill those of `nodes` that are up, and then `start` all of them.
@@ -397,7 +396,7 @@ class Cluster:
         elif alive := tuple(filter(self.backend.processes.exists, names)):
             self.injector.begin(Kill(alive), must_hit=False)  # A node may exit by itself just before the kill.
         self.start(names)
-        return _name_or_list(nodes, names)
+        return name_or_list(nodes, names)
 
     def clock_offset(self, node: str, **offset: float) -> AbstractContextManager[object]:
         """Move the wall clock of `node` until the block ends, as in ``with cluster.clock_offset("n2", hours=1):``.
@@ -452,7 +451,7 @@ class Cluster:
     def _begin_on(self, nodes: Nodes, kind: type[Kill | Shutdown | PowerLoss | Pause]) -> Nodes:
         names = self._resolve_alive(nodes)
         self.begin(kind(names))
-        return _name_or_list(nodes, names)
+        return name_or_list(nodes, names)
 
     # Requests that are retried until a leader serves them
 
@@ -795,7 +794,7 @@ class Cluster:
     def wait_for_leader(
         self,
         *,
-        other_than: str | None = None,
+        other_than: Collection[str] | None = None,
         among: Sequence[str] | None = None,
         key: str = "",
         may_stay: bool = False,
@@ -803,7 +802,7 @@ class Cluster:
     ) -> str:
         """Wait for a leader that a majority follows, and return its name.
 
-        With `other_than`, that node does not count. With `among`, only those nodes count.
+        With `other_than`, those nodes do not count. With `among`, only those nodes count.
 
         With `may_stay`, the wait returns the old leader instead of failing if no other node is elected within
         `timeout_s`. In a sharded system, `key` selects the shard.
@@ -812,25 +811,24 @@ class Cluster:
         gets one write of a new key.
         """
         self.backend.state.require("leader")
-        if other_than is not None:
-            other_than = self.resolve(other_than, key)
+        excluded = self._resolve_among(other_than, key) if other_than else ()
         candidates = self._resolve_among(among, key)
 
         def elected() -> str | None:
             leader = elected_leader(self.backend.statuses(key).values())
-            return leader if leader != other_than and leader in candidates else None
+            return leader if leader not in excluded and leader in candidates else None
 
         what = "a leader that a majority follows"
         if among:
             what += f", among {', '.join(candidates)}"
         elif other_than:
-            what += f", other than {other_than}"
+            what += f", other than {listed(excluded)}"
         try:
             return self._wait_for_election(elected, what, timeout_s)
         except WaitTimeoutError as error:
             if may_stay and other_than:
                 waited_s = timeout_s or self.default_timeout_s
-                self.annotate(f"no other node replaced the leader {other_than} within {waited_s:g} s")
+                self.annotate(f"no other node replaced the leader {listed(excluded)} within {waited_s:g} s")
                 return self.wait_for_leader(key=key)
             if blockers := describe_blockers(self.backend.blockers()):
                 error.args = (f"{error}\n  {blockers}",)
@@ -983,12 +981,6 @@ class Cluster:
             return sum(write.invoked_s >= since_s and write.node in nodes for write in writes) >= count
 
         return is_written
-
-
-def _name_or_list(given: Nodes, names: Sequence[str]) -> Nodes:
-    if isinstance(given, str):
-        return names[0]
-    return list(names)
 
 
 def _ends_at_start(fault: Fault) -> bool:

@@ -1,7 +1,8 @@
 """`Network`: shortcuts for injecting link faults."""
 
-from collections.abc import Collection, Mapping
-from contextlib import AbstractContextManager
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from typing import TypeVar
 
 from bench.cluster.backend.injector import Injector
 from bench.cluster.backend.protocol import Backend
@@ -10,6 +11,10 @@ from faults.arguments import converts_method_arguments
 from faults.errors import UserError
 from faults.kinds import Bandwidth, Cut, Delay, Fault, Reset, Strand, Toxic
 from faults.links import CLIENT, Address, Link, LinkProxy, LinkState, Mode
+
+T = TypeVar("T")
+Nodes = TypeVar("Nodes", str, Sequence[str])
+"""One node, or a list of nodes. A method returns names in the form in which it got them."""
 
 
 @converts_method_arguments
@@ -38,17 +43,23 @@ class Network:
         return self._injector.block(Cut(links=tuple(sorted(links)), mode=mode, port=port))
 
     def isolated(
-        self, node: str, mode: Mode = Mode.BLACKHOLE, *, port: str = "", clients: bool = False
-    ) -> AbstractContextManager[object]:
-        """Cut a node, an application or `CLIENT` off from all other nodes until the block ends.
+        self, nodes: Nodes, mode: Mode = Mode.BLACKHOLE, *, port: str = "", clients: bool = False
+    ) -> AbstractContextManager[Nodes]:
+        """Cut `nodes`, as one group, off from all other nodes until the block ends. `with ... as` gives their names.
 
-        Clients and applications still reach an isolated node. With `clients` they do not, as if it were unplugged.
+        `nodes` is a node, an application or `CLIENT`, or a list of those. Clients and applications still reach an
+        isolated node. With `clients` they do not, as if it were unplugged.
         """
-        return self.cutting(cuts.isolate(self._injector.resolve(node), self._endpoints(clients)), mode, port=port)
+        group = self._injector.resolve_all(_as_tuple(nodes))
+        block = self.cutting(self._links_around(group, clients), mode, port=port)
+        return _with_value(block, name_or_list(nodes, group))
 
-    def _endpoints(self, clients: bool) -> list[str]:
+    def _links_around(self, group: Sequence[str], clients: bool) -> frozenset[Link]:
         outside = [CLIENT, *self._backend.processes.applications] if clients else []
-        return [*self._backend.nodes, *outside]
+        others = [endpoint for endpoint in (*self._backend.nodes, *outside) if endpoint not in group]
+        if not group or not others:
+            raise UserError(f"cannot isolate {group}: one side of the cut is empty; name some nodes, but not all")
+        return cuts.split(set(group), others)
 
     def partitioned(
         self, *groups: Collection[str], mode: Mode = Mode.BLACKHOLE, port: str = ""
@@ -93,16 +104,14 @@ class Network:
         """Cut the links until `heal`. This replaces an earlier `cut` of them with the same `port`."""
         self._injector.begin(Cut(links=tuple(sorted(links)), mode=mode, port=port))
 
-    def isolate(
-        self, nodes: Collection[str], mode: Mode = Mode.BLACKHOLE, *, port: str = "", clients: bool = False
-    ) -> None:
-        """Cut `nodes`, as one group, off from all other nodes until `heal`. `clients` is as for `isolated`."""
-        if not clients:
-            self._injector.begin(Cut(sources=tuple(nodes), mode=mode, port=port))
-            return
-        group = [self._injector.resolve(node) for node in self._injector.name_followers(nodes)]
-        others = [endpoint for endpoint in self._endpoints(clients) if endpoint not in group]
-        self.cut(cuts.split(group, others), mode, port=port)
+    def isolate(self, nodes: Nodes, mode: Mode = Mode.BLACKHOLE, *, port: str = "", clients: bool = False) -> Nodes:
+        """Cut `nodes` off as `isolated` does, but until `heal`, and return the node's name or the list of names."""
+        group = self._injector.resolve_all(_as_tuple(nodes))
+        if clients:
+            self.cut(self._links_around(group, clients), mode, port=port)
+        else:
+            self._injector.begin(Cut(sources=tuple(group), mode=mode, port=port))
+        return name_or_list(nodes, group)
 
     def heal(self, links: Collection[Link] | None = None, only: type[Fault] = Fault) -> None:
         """End the faults on `links` (default: all), even those of open blocks. `only` selects one class of them."""
@@ -143,3 +152,19 @@ class Network:
         """Return the combined effect of the active faults on each link."""
         self._injector.keep_on_failure.run_deferred()
         return self._backend.links.faults.states
+
+
+def name_or_list(given: Nodes, names: Sequence[str]) -> Nodes:
+    if isinstance(given, str):
+        return names[0]
+    return list(names)
+
+
+def _as_tuple(nodes: Sequence[str]) -> tuple[str, ...]:
+    return (nodes,) if isinstance(nodes, str) else tuple(nodes)
+
+
+@contextmanager
+def _with_value(block: AbstractContextManager[object], value: T) -> Iterator[T]:
+    with block:
+        yield value

@@ -51,7 +51,7 @@ def under_one_leader(leadership: Callable[[], tuple[str, int] | None], steps: Ca
 
 def leadership_of(cluster: LiveCluster) -> Callable[[], tuple[str, int] | None]:
     """Return the argument of `under_one_leader` for this cluster."""
-    return lambda: (leader.name, leader.term) if (leader := cluster.leader()) else None
+    return lambda: (leader.name, leader.term) if (leader := cluster.backend.leader()) else None
 
 
 def time_out_when(is_stuck: Callable[[], object], monkeypatch: pytest.MonkeyPatch) -> None:

@@ -87,6 +87,10 @@ class Injector:
         is_outside = name == CLIENT or name in self._backend.processes.applications
         return name if is_outside else self._backend.resolve(name)
 
+    def resolve_all(self, names: Collection[str]) -> list[str]:
+        """Return what each of `names` means, with a different node for each "follower"."""
+        return list(map(self.resolve, self.name_followers(names)))
+
     def name_followers(self, names: Collection[str], key: str = "") -> tuple[str, ...]:
         """Return `names` with each "follower" replaced by a different follower of the shard of `key`.
 

@@ -278,3 +278,16 @@ def test_send_resolves_the_node_that_a_request_names() -> None:
         old = cluster.wait_for_leader()
         transfer = cluster.wait_until(cluster.send(old, Transfer("follower")), "the leader responds")
         assert transfer.ok
+
+
+def test_one_method_accepts_the_names_that_another_returns() -> None:
+    with SimulatedCluster(plan(5)) as cluster:
+        old = cluster.wait_for_leader()
+        assert cluster.leader() == old
+        with cluster.network.isolated(["leader", "follower"]) as minority:
+            assert old in minority
+            new = cluster.wait_for_leader(other_than=minority)
+            assert new in cluster.others(minority)
+        assert cluster.network.isolate("leader") == new
+        cluster.heal(cluster.kill(minority))
+        assert all(map(cluster.is_running, minority))
