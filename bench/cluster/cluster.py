@@ -1,5 +1,6 @@
 """`Cluster`, which pytest tests, rounds and the commands on a running cluster all use."""
 
+import asyncio
 import contextlib
 import itertools
 import math
@@ -129,7 +130,7 @@ class Cluster:
         self.background_clients: list[ClientGroup] = []
         self._exits = contextlib.ExitStack()
         self._processes: dict[str, Process] = {}
-        self._client_by_thread: dict[int, int] = {}
+        self._client_by_caller: dict[object, int] = {}
         self._generator_numbers = itertools.count()
 
     def __repr__(self) -> str:
@@ -532,20 +533,26 @@ class Cluster:
             write = cluster.client("n1").put("price", "11")
             assert not write.ok, "a node without a majority has acknowledged a write"
 
-        With `follow_redirects`, each hop is an operation of its own, and a call returns the last.
+        With `follow_redirects`, each hop is an operation of its own, and a call returns the last. Threads can share
+        the client: requests that overlap appear in the history as those of different clients.
         """
-        number = next(self.backend.client_numbers)
+        idle_numbers = [next(self.backend.client_numbers)]
         first_node = self.resolve(node)
         max_redirects = MAX_REDIRECTS if follow_redirects else 0
 
         def send(request: Request) -> Operation:
             self.injector.keep_on_failure.run_deferred()
             request = request.renamed(self.resolve)
+            try:
+                number = idle_numbers.pop()
+            except IndexError:  # A client of the history has one request in flight at most.
+                number = next(self.backend.client_numbers)
             operation = self.backend.call(number, first_node, request)
             for _ in range(max_redirects):
                 if operation.response.redirect_to not in self.nodes:
                     break
                 operation = self.backend.call(number, operation.response.redirect_to, request)
+            idle_numbers.append(number)
             return operation
 
         return Client(send)
@@ -711,18 +718,18 @@ class Cluster:
                 operation.result = db.acquire("alice")
 
         ``operation.fail("why")`` records that it had no effect, and an exception leaves its outcome unknown. `access`
-        states whether the operation writes or reads. Each thread counts as one client.
+        states whether the operation writes or reads. Each thread or asyncio task counts as one client.
 
         For the built-in checks, a write counts as unrecorded if no workload has its function, or if its traffic does
         more than the block declares, such as a "put" with a time to live. Raises UserError for an argument of the wrong
         type.
         """
-        thread = threading.get_ident()
-        if thread not in self._client_by_thread:
-            self._client_by_thread[thread] = next(self.backend.client_numbers)
-            self.timeline.record(RecordingBegan(self.now_s, self._client_by_thread[thread]))
+        caller = _task_or_thread()
+        if caller not in self._client_by_caller:
+            self._client_by_caller[caller] = next(self.backend.client_numbers)
+            self.timeline.record(RecordingBegan(self.now_s, self._client_by_caller[caller]))
         request = Invoke(function, arguments, access)
-        block = recording(self.backend, self._client_by_thread[thread], self.resolve(node), request)
+        block = recording(self.backend, self._client_by_caller[caller], self.resolve(node), request)
         return self.injector.must_enter(block, f"record({function!r}) recorded nothing")
 
     def share_keys(self, *keys: str) -> None:
@@ -981,6 +988,13 @@ class Cluster:
             return sum(write.invoked_s >= since_s and write.node in nodes for write in writes) >= count
 
         return is_written
+
+
+def _task_or_thread() -> object:
+    try:
+        return asyncio.current_task() or threading.current_thread()
+    except RuntimeError:  # This thread runs no event loop.
+        return threading.current_thread()
 
 
 def _ends_at_start(fault: Fault) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import pickle
 from contextlib import ExitStack
 from typing import Any
@@ -291,3 +292,26 @@ def test_one_method_accepts_the_names_that_another_returns() -> None:
         assert cluster.network.isolate("leader") == new
         cluster.heal(cluster.kill(minority))
         assert all(map(cluster.is_running, minority))
+
+
+def test_only_overlapping_requests_of_a_client_get_different_numbers() -> None:
+    with SimulatedCluster(plan(3)) as cluster:
+        client = cluster.client(cluster.wait_for_leader())
+        assert client.put("x", "1").client == client.get("x").client
+        assert isinstance(cluster.backend, SimulatedBackend)
+        cluster.backend.simulator.engine.after(0, client.get, "y")
+        client.put("y", "1")
+        assert len({operation.client for operation in cluster.history}) == 2
+
+
+def test_each_asyncio_task_records_as_a_client_of_its_own() -> None:
+    async def write(key: str) -> None:
+        with cluster.record("put", key, "1", node="n1"):
+            pass
+
+    async def write_both() -> None:
+        await asyncio.gather(write("x"), write("y"))
+
+    with SimulatedCluster(plan(1)) as cluster:
+        asyncio.run(write_both())
+        assert len({operation.client for operation in cluster.history}) == 2
