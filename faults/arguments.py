@@ -38,7 +38,6 @@ TYPE_PHRASES: dict[object, str] = {
     int: "a whole number",
     float: "a number",
     bool: "True or False",
-    Callable: "a function",
     Mapping: "a dict",
     NoneType: "None",
 }
@@ -154,6 +153,8 @@ def _converter(annotation: Any) -> Converter:
         return partial(_to_dict, *map(_converter, parts))
     if cls in COLLECTIONS:
         return partial(_to_tuple, _converter(parts[0]))
+    if cls is Callable:
+        return _require_plain_function
     if cls is str:
         return _to_string
     if cls in (int, float):
@@ -175,6 +176,14 @@ def _unchanged(value: T) -> T:
 def _require_instance(cls: type, value: T) -> T:
     if not isinstance(value, cls):
         raise _MismatchError(TYPE_PHRASES.get(cls, f"{cls.__name__}(...)"))
+    return value
+
+
+def _require_plain_function(value: object) -> object:
+    if not callable(value):
+        raise _MismatchError("a function")
+    if inspect.iscoroutinefunction(value):
+        raise _MismatchError("a plain `def` (a call of an async function runs none of its body)")
     return value
 
 

@@ -221,7 +221,7 @@ def _causes_of_stale_read(cited: list[Operation], periods: list[Period], evidenc
     read_path = {read.node} if own.role == "Leader" else {read.node, leader.node}
     causes = []
     for period in periods:
-        disturbed = (op for op in earlier if op.node in period.nodes and period.overlaps(op.invoked_s, op.completed_s))
+        disturbed = (op.node in period.nodes and period.overlaps(op.invoked_s, op.completed_s) for op in earlier)
         ends_a_lease = isinstance(period.fault, ClockJump)
         if any(disturbed) or ends_a_lease or read_path.intersection(period.nodes):
             causes.append(period)

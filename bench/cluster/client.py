@@ -1,6 +1,6 @@
 """The synchronous client of tests and rounds."""
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, get_type_hints
@@ -95,13 +95,13 @@ class Client:
         `expected` has the index that some of these keys must have, 0 for an absent key. If one differs, nothing is
         written, and the outcome is FAILED.
         """
-        expected = expected or {}
+        expected = _expected_of(values, expected)
         items = tuple(Item(key, value, expected.get(key)) for key, value in values.items())
         return self.call(SetAll(items))
 
     def delete_all(self, keys: Sequence[str], expected: Mapping[str, int] | None = None) -> Operation:
         """Delete the `keys` atomically. `expected` works as in `set_all`."""
-        expected = expected or {}
+        expected = _expected_of(keys, expected)
         items = tuple(Item(key, None, expected.get(key)) for key in keys)
         return self.call(DeleteAll(items))
 
@@ -132,7 +132,28 @@ class Client:
         return self.call(Perform(name))
 
 
-@dataclass
+def _expected_of(keys: Collection[str], expected: Mapping[str, int] | None) -> Mapping[str, int]:
+    for key in expected or ():
+        if key not in keys:
+            raise UserError(f"cannot expect an index of {key!r}: the request does not write that key; leave it out")
+    return expected or {}
+
+
+class PendingRequest:
+    """The result of `Cluster.send`. A call returns the completed operation, or None while there is none."""
+
+    def __init__(self, completed: Sequence[Operation]) -> None:
+        self._completed = completed
+
+    def __call__(self) -> Operation | None:
+        return self._completed[0] if self._completed else None
+
+    def __bool__(self) -> bool:
+        advice = "pass it to cluster.wait_until, and test `.ok` of the result"
+        raise UserError(f"cannot use the result of send as a condition: the request may be in flight; {advice}")
+
+
+@dataclass(slots=True)  # A misspelt `result` must not go unnoticed.
 class Recorded:
     """The value of a ``with cluster.record(...)`` block, on which the test sets the operation's outcome."""
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import inspect
 import itertools
 import math
 import random
@@ -16,7 +17,7 @@ import msgspec
 
 from bench.cluster.backend.injector import Injector
 from bench.cluster.backend.protocol import Backend, ClientGroup, Monitor, Watch
-from bench.cluster.client import Client, Recorded, recording
+from bench.cluster.client import Client, PendingRequest, Recorded, recording
 from bench.cluster.network import Network, Nodes, name_or_list
 from bench.cluster.process import Process, check_name
 from bench.cluster.recovery.attempt import RecoveryAttempt, new_recovery
@@ -511,12 +512,12 @@ class Cluster:
         """Retry `send` on the current leader until it succeeds or is rejected for good, and return that operation."""
         any_node = itertools.cycle(self.backend.state.with_clients(self._resolve_among(among, key)))
 
-        def attempt() -> Operation | None:
+        def attempt() -> list[Operation]:
             node = self.wait_for_leader(among=among, key=key) if self.supports("leader") else next(any_node)
             operation = send(self.client(node))
-            return operation if operation.is_final else None
+            return [operation] if operation.is_final else []
 
-        return self.wait_until(attempt, what)
+        return self.wait_until(attempt, what)[0]
 
     def _resolve_among(self, among: Collection[str] | None, key: str = "") -> Sequence[str]:
         if among is None:
@@ -575,7 +576,7 @@ class Cluster:
 
         self.backend.state.require(request.function)
         self.backend.client_group([send_once()], [self.resolve(node)]).start(at_once=True)
-        return lambda: completed[0] if completed else None
+        return PendingRequest(completed)
 
     def new_write(self, name: str, text: str) -> Request:
         """Return a write of `text` in the system's workload, for `send`: a put of the key `name`, an append, and so on.
@@ -777,8 +778,8 @@ class Cluster:
             return None
         while True:
             polled_s = backend.clock.awake_s
-            if result := until():
-                return result
+            if results := _poll(until):
+                return results[0]
             if polled_s >= deadline_s:
                 return None
             # Pause for longer after a slow poll, so that polling does not starve the nodes of CPU.
@@ -796,7 +797,11 @@ class Cluster:
         restarts the node.
         """
         self.injector.keep_on_failure.run_deferred()
-        return self.backend.wait_until(condition, what, self.default_timeout_s if timeout_s is None else timeout_s)
+        timeout_s = self.default_timeout_s if timeout_s is None else timeout_s
+        return self._wait_until(lambda: _poll(condition), what, timeout_s)[0]
+
+    def _wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float) -> T:
+        return self.backend.wait_until(condition, what, timeout_s)
 
     def wait_for_leader(
         self,
@@ -988,6 +993,23 @@ class Cluster:
             return sum(write.invoked_s >= since_s and write.node in nodes for write in writes) >= count
 
         return is_written
+
+
+def _poll(condition: Callable[[], T | None]) -> list[T]:
+    """Return the condition's value in a list if it holds, or else []. Raise UserError if the value is always true."""
+    value = condition()
+    if value is None or not (isinstance(condition, PendingRequest) or value):
+        return []
+    if inspect.iscoroutine(value):
+        value.close()
+        advice = "run it with asyncio.run"
+    elif inspect.isgenerator(value):
+        advice = "pass it to all or any"
+    elif inspect.isroutine(value):
+        advice = "call it"
+    else:
+        return [value]
+    raise UserError(f"cannot wait: the condition returns a {type(value).__name__}, which is always true; {advice}")
 
 
 def _task_or_thread() -> object:

@@ -261,6 +261,9 @@ class Operation(msgspec.Struct, frozen=True, gc=False):
     Clients return an operation for every request, and raise nothing if it fails or times out. ``not ok`` does not
     mean that the request had no effect: only the `outcome` FAILED does. Times are seconds since the start of the run.
 
+    An operation is neither true nor false, and is not its value: ``assert write`` and ``read == "hello"`` raise
+    UserError.
+
     Example::
 
         write = client.put("greeting", "hello")
@@ -285,6 +288,20 @@ class Operation(msgspec.Struct, frozen=True, gc=False):
         if self.ok and self.request.access is Access.STALE_READ:
             reason = " (a local read, which may be stale)"
         return f"<client {self.client} to {self.node}: {self.request}: {self.outcome.value}{reason}>"
+
+    def __bool__(self) -> bool:
+        raise UserError(f"cannot use {self!r} as a condition: a failed request is an operation too; test its `.ok`")
+
+    def __eq__(self, other: object) -> bool:
+        if isinstance(other, (str, bytes, int, float, list, dict)):
+            problem = f"cannot compare {self!r} with {reprlib.repr(other)}: they are never equal"
+            raise UserError(f"{problem}; compare its `.value`, `.ok` or `.outcome`")
+        return super().__eq__(other)
+
+    def __ne__(self, other: object) -> bool:
+        return not self == other
+
+    __hash__ = msgspec.Struct.__hash__
 
     @property
     def outcome(self) -> Outcome:

@@ -221,7 +221,8 @@ class _Log:
         """
         last_read = {claim.op.node: claim.value for claim in claims if claim.is_read}
         entries = [claim for claim in claims if claim.value is not None]
-        gone = [claim for claim in entries if claim.value not in last_read.values() and self._acknowledgement(claim)]
+        missing = [claim for claim in entries if claim.value not in last_read.values()]
+        gone = [claim for claim in missing if self._acknowledgement(claim) is not None]
         # An acknowledgement shows a loss better than a read does.
         first = min(gone, key=lambda claim: claim.is_read, default=entries[0])
         other = next(claim for claim in claims if claim.value != first.value)
@@ -273,13 +274,13 @@ class _Log:
         cited = []
         reason = str(first)
         acknowledgement = self._acknowledgement(first)
-        if first.is_read and acknowledgement:
+        if first.is_read and acknowledgement is not None:
             cited.append(acknowledgement)
             reason += f", an entry that {acknowledgement.node} acknowledged"
         conjunction = "and" if rule == "duplicated" else "but"
         reason += f", {conjunction} {second}"
         cited.append(first.op)
-        if confirmation := _last_confirmation(first, second, claims):
+        if (confirmation := _last_confirmation(first, second, claims)) is not None:
             cited.append(confirmation)
         cited.append(second.op)
         cited.sort(key=lambda op: op.completed_s)

@@ -115,7 +115,7 @@ def lose_responses(cluster: Cluster, node: str, mode: Mode) -> None:
     with cluster.network.cutting(responses, mode):
         probe = cluster.send(node, Put("probe", "1"))  # The other clients may have moved to a new leader.
         # Only Linux counts a refused connection as a hit. Elsewhere, the end of the probe shows it.
-        cluster.wait_until(lambda: cluster.has_hit(responses) or probe(), "the cut hits a response")
+        cluster.wait_until(lambda: cluster.has_hit(responses) or probe() is not None, "the cut hits a response")
         cluster.network.reset([Link(CLIENT, node)])  # Otherwise TCP would deliver the response after the cut.
 
 

@@ -15,7 +15,6 @@ from bench.core.operations import Operation, Request
 from bench.core.timeline import Logged, select
 from faults.arguments import converts_method_arguments
 from faults.kinds import AnyFault, ClockJump, DamagedFile, NodeFault, Target
-from faults.kinds.base import Seconds
 from faults.links import peer_links
 
 T = TypeVar("T")
@@ -59,7 +58,7 @@ class RoundCluster(Cluster):
         super().recover()
         self.load_clients.restart()
 
-    def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: Seconds | None = None) -> T:
+    def _wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float) -> T:
         first_record = len(self.timeline)
         since_s = self.now_s
         long_at_s = since_s + LONG_WAIT_S
@@ -75,7 +74,7 @@ class RoundCluster(Cluster):
                 raise WaitTimeoutError(f"gave up at an expected outage, waiting until: {what}")
             return result
 
-        return super().wait_until(poll, what, timeout_s)
+        return super()._wait_until(poll, what, timeout_s)
 
     def _has_logged_outage(self, first_record: int) -> bool:
         lines = select(self.timeline[first_record:], Logged)

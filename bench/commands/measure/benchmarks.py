@@ -79,7 +79,7 @@ def _election_s(traces: Mapping[str, Sequence[TraceRecord]], old_leader: str, si
 def start(cluster: LiveCluster, _: InjectOnLeader) -> Samples:
     """Yield one sample: the milliseconds from starting the first process to the first acknowledged write."""
     with _writing(cluster, cluster.nodes, PROBES, PROBE_RATE) as done:
-        first = cluster.wait_until(lambda: next((op for op in done if op.ok), None), "a write succeeds", DEADLINE_S)
+        first, *_later = cluster.wait_until(lambda: [op for op in done if op.ok], "a write succeeds", DEADLINE_S)
     yield 1000 * first.completed_s
 
 

@@ -31,7 +31,7 @@ CLIENTS = (acknowledged_writes_survive, *CONSISTENCY)
 
 
 def _rewrite(key: str, text: str | None, last: Operation | None) -> Cas | Delete:
-    index = last.modify_index if last else None
+    index = last.modify_index if last is not None else None
     return Delete(key, index) if text is None else Cas(key, text, index or 0)
 
 

@@ -209,7 +209,7 @@ class _MissedWrite:
         if len(self._later) > 1:
             reason += " and later"
         confirmation = self._last_confirmation()
-        cited = [write, confirmation, self._read] if confirmation else [write, self._read]
+        cited = [write, confirmation, self._read] if confirmation is not None else [write, self._read]
         return violation(self._check, reason, *cited).named(anomaly)
 
     def as_diverged_replicas(self) -> CheckResult | None:
@@ -221,7 +221,7 @@ class _MissedWrite:
         confirmation = self._last_confirmation()
         cited = (
             [write, confirmation, self._read]
-            if confirmation and confirmation.node == self._read.node
+            if confirmation is not None and confirmation.node == self._read.node
             else [write, self._read]
         )
         return violation(self._check, reason, *cited).named(Anomaly.DIVERGED_REPLICAS)

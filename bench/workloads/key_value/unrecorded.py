@@ -113,7 +113,7 @@ class _Observations:
             is_older = last is not None and op.modify_index < (last.modify_index or 0)
             if is_older or (key, op.modify_index) in self._indexes:
                 return True
-        since_s = last.invoked_s if last else -math.inf
+        since_s = last.invoked_s if last is not None else -math.inf
         until_s = math.inf if op.outcome is Outcome.UNKNOWN else op.completed_s
         if isinstance(op.request, WriteRequest):
             was_missing = op.ok and any(item.key == key and item.expected_index == 0 for item in op.request.items)

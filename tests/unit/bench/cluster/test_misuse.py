@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from bench.api import Cluster, UserError
+from bench.api import Cluster, Put, UserError
 from bench.backends.simulated.backend import SimulatedCluster
 from tests.plans import plan
 
@@ -30,3 +30,40 @@ def test_a_block_without_with_is_reported(cluster: Cluster, mistake: Mistake) ->
     mistake(cluster)
     with pytest.raises(UserError, match="`with`"):
         cluster.injector.check_blocks()
+
+
+async def never() -> bool:
+    return False
+
+
+@pytest.mark.parametrize(
+    ("mistake", "advice"),
+    [
+        (lambda cluster: bool(cluster.client("n1").put("x", "2")), ".ok"),
+        (lambda cluster: cluster.client("n1").get("x") == "1", ".value"),
+        (lambda cluster: cluster.client("n1").get("x") != "1", ".value"),
+        (lambda cluster: bool(cluster.send("n1", Put("x", "2"))), "wait_until"),
+        (lambda cluster: cluster.wait_until(lambda: cluster.client("n1").get("y"), "y exists"), ".ok"),
+        (lambda cluster: cluster.wait_until(never, "never"), "async function"),
+        (lambda cluster: cluster.wait(1, until=lambda: cluster.nodes and never()), "asyncio.run"),
+        (lambda cluster: cluster.wait(1, until=lambda: cluster.leader), "call it"),
+        (lambda cluster: cluster.wait(1, until=lambda: (False for _ in cluster.nodes)), "all or any"),
+        (lambda cluster: cluster.client("n1").set_all({"x": "2"}, expected={"y": 7}), "'y'"),
+    ],
+)
+def test_a_condition_that_cannot_fail_is_refused(cluster: Cluster, mistake: Mistake, advice: str) -> None:
+    with pytest.raises(UserError, match=advice):
+        mistake(cluster)
+
+
+def test_operations_compare_with_each_other(cluster: Cluster) -> None:
+    write, read = cluster.client("leader").put("x", "2"), cluster.client("leader").get("x")
+    assert write != read
+    assert {write, read} <= set(cluster.history)
+
+
+def test_a_wait_for_a_sent_request_returns_its_failure(cluster: Cluster) -> None:
+    response = cluster.send(cluster.kill("n3"), Put("x", "2"))
+    write = cluster.wait_until(response, "the write ends")
+    assert not write.ok
+    assert cluster.wait(0, until=response) == write
