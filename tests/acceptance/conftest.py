@@ -14,6 +14,7 @@ MAX_WIDTH = 160
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     systems: dict[str, dict[str, str]] = defaultdict(dict)
     others: dict[str, dict[str, str]] = {}
+    green_runs: dict[str, dict[str, str]] = {}
     for outcome in ("passed", "failed", "error"):
         for report in terminalreporter.stats.get(outcome, ()):
             properties = dict(getattr(report, "user_properties", ()))
@@ -24,7 +25,10 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
                 systems[properties["system"]][properties["scenario"]] = result
             elif "result" in properties or not report.passed:
                 others[report.nodeid.rpartition("::test_")[2]] = {"result": result}
-    for heading, rows in (("system", systems), ("example or finding", others)):
+            for name, reason in properties.items():
+                if name.startswith("green "):
+                    green_runs[name.removeprefix("green ")] = {"reason in limits.md": reason}
+    for heading, rows in (("system", systems), ("test", others), ("green run whose bug took effect", green_runs)):
         if rows:
             terminalreporter.write(table(heading, rows))
 

@@ -15,7 +15,7 @@ trap 'bench down' EXIT
     bench workload plain
     bench isolate n1
     sleep 2
-    bench put price 12
+    bench put price 12 || true  # One attempt, which may go to the isolated node.
     bench heal
     sleep 3
 ) >&2

@@ -1,4 +1,4 @@
-"""Tests as the guides write them. They assert little, and rely on the bench's checks. interactive.sh is the ninth.
+"""Tests as the guides write them. They assert little, and rely on the bench's checks. interactive.sh is one more.
 
 They name their nodes, because minimal.toml does not report the leader.
 """
@@ -66,6 +66,12 @@ def test_restart_all(cluster: Cluster) -> None:
 def test_latency(cluster: Cluster) -> None:
     with cluster.run_clients("plain"), cluster.network.delayed(peer_links(cluster.nodes), latency_ms=50):
         cluster.wait_for_writes(15)
+
+
+def test_short_partition(cluster: Cluster) -> None:
+    cluster.put("price", "10")
+    with cluster.run_clients(), cluster.network.isolated(FOLLOWER):
+        cluster.wait(5)
 
 
 def test_long_partition(cluster: Cluster) -> None:

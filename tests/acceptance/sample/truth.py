@@ -17,7 +17,7 @@ SEQUENTIAL_KEYS = {"price", "stock", "key0"}
 READINESS_KEY = "bench-ready"
 TRANSIT_S = 0.25
 """The time that a request or a response may spend between the client and the node."""
-OUTAGE_S = 5
+OUTAGE_S = 4
 
 
 class Effect(Enum):
