@@ -114,7 +114,7 @@ def page(view: RunView) -> str:
         attached=attached,
         case_base64=base64.b64encode(view.case.to_json()).decode() if view.case else "",
         commands=dict(_next_commands(view, attached)),
-        advice=terminal.advice(failures or inconclusive),
+        advice=terminal.advice(failures),
         clues=output | excerpt.sections | link_clues(failures, view.evidence) | stacks,
         opens_at_s=(excerpt.at_s or first.since_s or first.at_s or 0) if first else 0,
         affected=first.nodes if first else (),

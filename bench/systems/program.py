@@ -154,8 +154,6 @@ class ProgramProcess:
             self._log_files.close()
         for line in filter(None, self._partial_lines.values()):
             self._forward_line(line)
-        for pattern in self._log_files.unmatched:
-            self._log(f"wrote no log file {pattern}; check log.files in the system config", logging.WARNING)
 
     def _forward_available(self) -> int:
         """Forward new output and log lines to the cluster log, and store the output. Return the output's byte count."""

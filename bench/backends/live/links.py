@@ -33,7 +33,7 @@ CLIENT_BYPASS_ADVICE = (
     "start it with cluster.spawn, give its library cluster.network.address_map(), "
     "or make each node advertise its proxy, whose address is {public} in the system's config"
 )
-ROLE_ADVICE = "faults do not reach an application's own ports; define the program as a role in the system config"
+ROLE_ADVICE = "faults do not reach an application's own ports; define the program in [roles]"
 UNSEEN_REFUSALS = "only Linux counts refused connections; cut while a connection is open, or choose another mode"
 ACTIVITY_INTERVAL_S = 0.25
 IDLE_ACTIVITY_INTERVAL_S = 1.0
@@ -309,7 +309,7 @@ class LiveLinks(Links):
                 with contextlib.suppress(ValueError):  # Another scan has just recorded it.
                     self._to_applications.remove(bypass)
                     destination, _, _ = bypass.detail.partition(";")
-                    detail = f"{destination}; {ROLE_ADVICE}"
+                    detail = f"{destination}; {self._system.definition.config_advice(ROLE_ADVICE)}"
                     self._timeline.record(Bypassed(self._timeline.clock(), bypass.link, detail))
 
     @property
@@ -345,7 +345,7 @@ class LiveLinks(Links):
                 watched |= dict.fromkeys(node.plan.ports.values(), name)
         for address, client in sorted(self._system.traffic.watch(watched, self._is_relay).items()):
             target = next(name for name, node in self._nodes.items() if address in node.plan.ports.values())
-            detail = f"TCP {address} by {client}; {CLIENT_BYPASS_ADVICE}"
+            detail = f"TCP {address} by {client}; {self._system.definition.config_advice(CLIENT_BYPASS_ADVICE)}"
             self._timeline.record(Bypassed(self._timeline.clock(), Link(CLIENT, target), detail))
 
     def _is_relay(self, inode: int) -> bool:

@@ -361,6 +361,9 @@ class ConfiguredNode(ProgramProcess):
     def drain_log(self) -> None:
         self.close_idle_connections()
         super().drain_log()
+        advice = self._definition.config_advice("correct log.files")
+        for pattern in self._log_files.unmatched:
+            self._log(f"wrote no log file {pattern}; {advice}", logging.WARNING)
 
 
 def _ready_check(config: SystemConfig) -> str:

@@ -195,7 +195,7 @@ class KeyProbe:
             return
         limit = bisect_left(range(1, size), True, key=lambda smaller: not self._try_size(smaller).ok)
         problem = f"a write of {size} bytes failed, and the largest value that was accepted has {limit} bytes"
-        raise _failure(problem, _limit_advice(limit), [write])
+        raise _failure(problem, self._limit_advice(limit), [write])
 
     def _try_size(self, size: int) -> Exchange:
         """Try to write `size` bytes, at most twice, on a node that has just accepted a small write."""
@@ -378,7 +378,7 @@ class KeyProbe:
             advice = self._at("put", "make put replace an existing value; if it does, the store has lost the write")
         elif is_overwrite and result and self.value.startswith(result):
             problem = f"{wrong.node} returned only {len(result)} of a value's {len(self.value)} bytes"
-            advice = _limit_advice(len(result))
+            advice = self._limit_advice(len(result))
         elif is_overwrite:  # The same requests have worked for the first value.
             return self._violation(problem, "", wrong)
         elif result is None:
@@ -387,11 +387,10 @@ class KeyProbe:
             advice = self._at("get", "make get return exactly the string that put was given")
         return _failure(problem, advice, [wrong])
 
-
-def _limit_advice(limit: int) -> str:
-    if limit < MIN_VALUE_BYTES:
-        return f"raise the store's limit, because the bench needs values of {MIN_VALUE_BYTES} bytes"
-    return f"if that limit is by design, set max_value_bytes = {limit} in the system config"
+    def _limit_advice(self, limit: int) -> str:
+        if limit < MIN_VALUE_BYTES:
+            return f"raise the store's limit, because the bench needs values of {MIN_VALUE_BYTES} bytes"
+        return self._definition.config_advice(f"if that limit is by design, set max_value_bytes = {limit}")
 
 
 def _has_success(exchanges: Sequence[Exchange]) -> bool:
