@@ -23,7 +23,7 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
 from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded
 from bench.core.user_code.timeouts import Limit, TimeLimitError, time_limit, time_limits
-from bench.core.user_code.tracebacks import line_of, user_traceback
+from bench.core.user_code.tracebacks import line_of, type_and_message, user_traceback
 from bench.core.verdict import Check, CheckResult, Remedy, Verdict, Visibility, by_precedence
 from bench.core.workload import Workload
 from bench.runs.check_table import BUILT_IN_CHECKS, OF_WORKLOADS, SKIP_NOTICES, TRACE_CHECKS, AnyCheck, table
@@ -227,8 +227,9 @@ def run_check(check: AnyCheck, evidence: Evidence, limit: Limit = lambda: time_l
     except KeyboardInterrupt:
         raise
     except BaseException as error:  # noqa: BLE001
-        *traceback, last = user_traceback(error).splitlines()
-        reason = f"the check failed: {line_of(error)} {last}".replace(":  ", ": ")
+        summary = type_and_message(error)
+        traceback = user_traceback(error).removesuffix(summary).splitlines()
+        reason = f"the check failed: {line_of(error)} {summary}".replace(":  ", ": ")
         return [CheckResult(name, Verdict.ERROR, reason, details=tuple(traceback), rule=CRASHED)]
 
 

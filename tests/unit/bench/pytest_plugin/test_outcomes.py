@@ -27,6 +27,7 @@ from tests.unit.bench.pytest_plugin.sessions import run
         ("cluster(needs=['magic'])", "pass", "errors", "unknown capability magic"),
         ("cluster(checks=[CLIENTS])", "pass", "errors", "each item to be a function"),
         ("cluster(checks=[lambda _: 1 / 0])", "pass", "failed", "ZeroDivisionError"),
+        ("cluster(checks=[lambda _: pytest.fail('first\\nlast')])", "pass", "failed", "the check failed: *: first"),
         ("cluster(system='konsull')", "pass", "errors", "there is no system"),
         ("cluster()", "cluster.network.isolated('n1')", "failed", "a fault never began"),
         ("cluster(node=5)", "pass", "errors", "has no argument node"),
