@@ -154,6 +154,9 @@ class ManagedProcess:
     def __init__(self, process: Any, control: socket.socket, interceptor: SyscallInterceptor | None = None) -> None:
         self.interceptor = interceptor
         self._supervisor = process
+        """None after `join`. Its pipes close with its last reference, so never while another thread waits on them."""
+        self._supervisor_pid: int = process.pid
+        self._name = process.name
         _SUPERVISOR_PIDS.add(process.pid)
         self._control = control
         self._pid_lock = threading.Lock()
@@ -181,7 +184,7 @@ class ManagedProcess:
             if self._pid is None:
                 message = self._control.recv(supervisor.PID_BYTES)
                 # EOF means that the supervisor failed before it started the program.
-                self._pid = int.from_bytes(message) if message else int(self._supervisor.pid)
+                self._pid = int.from_bytes(message) if message else self._supervisor_pid
             return self._pid
 
     @property
@@ -209,7 +212,7 @@ class ManagedProcess:
     @property
     def is_exiting(self) -> bool:
         """Whether the program has begun to exit, or this process has sent it a terminating signal."""
-        return host.is_exiting(self.pid) or self._signal_monitor.sent_by_this_process(self._supervisor.pid) is not None
+        return host.is_exiting(self.pid) or self._signal_monitor.sent_by_this_process(self._supervisor_pid) is not None
 
     def wait_while_exiting(self) -> None:
         """If the program is exiting or was sent a fatal signal, wait up to `STOP_DEADLINE_S` for the outcome."""
@@ -223,7 +226,7 @@ class ManagedProcess:
 
         After ``a & b & wait``, nothing would start that child again. Any other parent handles the loss by itself.
         """
-        sent = self._signal_monitor.sent_by_this_process(self._supervisor.pid)
+        sent = self._signal_monitor.sent_by_this_process(self._supervisor_pid)
         if sent is None or is_alive(sent.pid) or not self.alive or not is_alive(self.pid):
             return
         died_s = self._died_s.setdefault(sent.pid, stalls.awake_s())
@@ -238,7 +241,7 @@ class ManagedProcess:
         """Return the external signal that ended the program, judging by its exit status and its `output`, or None."""
         code = self.exit_code
         assert code is not None
-        if sent := self._signal_monitor.sent_by_this_process(self._supervisor.pid):
+        if sent := self._signal_monitor.sent_by_this_process(self._supervisor_pid):
             has_died_of_it = code in (-sent.number, SIGNAL_EXIT_BASE + sent.number)
             has_handled_it = code >= 0 and sent.number is not signal.SIGKILL
             is_normal_exit = code >= 0 and code - SIGNAL_EXIT_BASE not in set(signal.Signals)
@@ -285,7 +288,7 @@ class ManagedProcess:
     def pids(self) -> list[int]:
         """Return the pids of the program and all its descendants, parents first, or none once they have exited."""
         _ = self.pid  # This waits until the supervisor has forked.
-        return supervisor.descendants(self._supervisor.pid) if self.alive else []
+        return supervisor.descendants(self._supervisor_pid) if self.alive else []
 
     def kill(self) -> None:
         """Send SIGKILL to the program and its descendants, wait until they are gone, and stop intercepting syscalls."""
@@ -309,7 +312,7 @@ class ManagedProcess:
             if pids == halted and is_alive(self.pid):
                 break
             if not self.alive or stalls.awake_s() > deadline:
-                raise ProcessLookupError(f"{self._supervisor.name} is not running, so it cannot be paused")
+                raise ProcessLookupError(f"{self._name} is not running, so it cannot be paused")
             supervisor.send_signal(pids, signal.SIGSTOP)
             time.sleep(POLL_S)
             halted = list(filter(_is_halted, pids))
@@ -369,11 +372,15 @@ class ManagedProcess:
             self._close_control()
             if self.interceptor is not None:
                 self.interceptor.close()
+            with SPAWN_LOCK:
+                CONTEXT.active_children()  # Drops the references of `multiprocessing` to dead children.
+                self._supervisor = None
 
     def wait(self, timeout_s: float | None) -> None:
         """Wait up to `timeout_s`, or for ever, until all processes are gone. Unlike `join`, this closes nothing."""
+        process = self._supervisor
         if self.alive:
-            _wait_for(self._supervisor.sentinel, timeout_s)
+            _wait_for(process.sentinel, timeout_s)
 
 
 def pause_all(programs: Sequence[ManagedProcess]) -> None:
