@@ -34,7 +34,7 @@ from bench.systems.config.threads import mute_drivers
 from bench.systems.spec import SystemSpec
 from bench.workloads import check_needs
 from faults.arguments import convert
-from faults.errors import UserError, printable, require_known
+from faults.errors import UserError, describe_os_error, printable, require_known
 from faults.install.download import find_server
 from faults.install.go_build import InstallStep
 from faults.processes.syscall_probe import why_unavailable
@@ -60,6 +60,10 @@ def as_test_outcome() -> Iterator[None]:
         raise pytest.skip.Exception(str(error), _use_item_location=True) from None
     except UserError as error:
         raise pytest.fail.Exception(str(error), pytrace=False) from None
+    except OSError as error:
+        if problem := describe_os_error(error):
+            raise pytest.fail.Exception(problem, pytrace=False) from None
+        raise
 
 
 def marker_arguments(node: pytest.Item | pytest.Module, /, *nodes: int, **overrides: Any) -> dict[str, Any]:

@@ -1,5 +1,6 @@
 """The outcome of a run: the one place that turns an exception of a test or of its cluster into a result."""
 
+import errno
 import math
 import traceback
 from dataclasses import replace
@@ -31,6 +32,7 @@ from bench.core.user_code.tracebacks import (
 from bench.core.verdict import CheckResult, Verdict, cite
 from bench.runs.checking import CRASHED, OUTCOME
 from bench.runs.manifest import Manifest, RunKind
+from faults.errors import out_of_descriptors
 
 MAX_PENDING_SHOWN = 5
 
@@ -74,6 +76,8 @@ def classify(error: BaseException, phase: Phase, cluster: Cluster, manifest: Man
             )
         case NeverServedError():
             return CheckResult(OUTCOME, Verdict.ERROR, str(error), at_s=cluster.now_s, rule=NEVER_SERVED)
+        case OSError(errno=errno.EMFILE) if not is_raised_by_user(error):
+            return CheckResult(OUTCOME, Verdict.ERROR, out_of_descriptors(), at_s=cluster.now_s)
         case UnsupportedError() if is_test:
             return CheckResult(OUTCOME, Verdict.SKIPPED, str(error))
         case AssertionError() if phase in (Phase.TEST, Phase.RECOVERY) and is_raised_by_user(error):

@@ -2,11 +2,12 @@
 
 import errno
 import os
-import resource
 import shutil
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
+
+from faults.errors import out_of_descriptors
 
 POLL_S = 0.05
 """The interval between checks. The probe also maintains the links, which need that every 50 ms."""
@@ -60,5 +61,4 @@ class Watchdog:
         except OSError as error:
             if error.errno != errno.EMFILE:
                 raise
-            limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-            yield f"the bench ran out of file descriptors: the limit is {limit}; raise it with ulimit -n"
+            yield out_of_descriptors()

@@ -1,5 +1,8 @@
 """The outcome of a test, for each argument of the marker, each fixture and each verdict."""
 
+import errno
+from unittest import mock
+
 import pytest
 
 from bench.report.terminal import explain
@@ -81,6 +84,12 @@ def test_it(cluster_factory):
 """
     run(pytester, tests).assert_outcomes(failed=1)
     assert "test_it | INVALID |" in (pytester.path / "summary.md").read_text()
+
+
+def test_a_lack_of_descriptors_is_an_error_of_one_line(pytester: pytest.Pytester) -> None:
+    with mock.patch("bench.api.Cluster.__enter__", side_effect=OSError(errno.EMFILE, "Too many open files")):
+        result = run(pytester, "def test_it(cluster): pass")
+    result.stdout.fnmatch_lines(["*ERROR at setup of test_it*", "*ulimit -n", "=*"], consecutive=True)
 
 
 def test_a_missing_program_is_an_error(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> None:
