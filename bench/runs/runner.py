@@ -436,7 +436,8 @@ class Session:
         return [outcome for outcome in self._outcomes if outcome.verdict.exit_status]
 
     def stop(self) -> None:
-        with self._phase(Phase.STOP):
+        # The outer block stops the cluster if a signal arrives while the time limit starts its thread.
+        with self._running, self._phase(Phase.STOP):
             self._running.close()
 
     def abort(self, error: BaseException) -> None:
