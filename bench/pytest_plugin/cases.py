@@ -190,7 +190,7 @@ def _conclude(item: pytest.Item, executed: Sequence[Run], preferred: Iterable[Ru
     decisive = next(iter(preferred), worst_run(executed))
     reporting.attach_waivers(item, count_waivers(result for run in executed for result in run.results))
     try:
-        runs.report(item, decisive.folder, decisive.results, may_fail=True)
+        runs.report(item, decisive, decisive.stored.evidence, may_fail=True)
     finally:
         for run in executed:
             runs.report_or_discard(item.config, run)

@@ -241,6 +241,9 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, None, None]:
     """Tear down a shared cluster whose run has ended, so that the next test starts a new one."""
+    for owner in item.listchain():
+        for run in owner.stash.get(RUNS, []):
+            run.item_in_teardown = item
     try:
         yield
     finally:

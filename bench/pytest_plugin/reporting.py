@@ -3,19 +3,20 @@
 import html
 import os
 import shlex
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
 from bench.checkers.fault_coverage import bypass_reason
+from bench.core.evidence import Evidence
 from bench.core.verdict import CheckResult, Verdict, distinct_violations
 from bench.pytest_plugin.options import OPTIONS
 from bench.report import terminal
 from bench.report.brief import brief
-from bench.report.run_view import view_of
-from bench.runs import store
+from bench.report.log_excerpts import read_log
+from bench.report.run_view import RunView
+from bench.runs.runner import Run
 from bench.systems.stacks import hook_files
 
 MAX_ROWS = 200
@@ -33,11 +34,14 @@ def replay_command(owner: pytest.Item | pytest.Module, seed: int) -> str:
     return shlex.join(["pytest", f"{file}{separator}{name}", *arguments])
 
 
-def attach(item: pytest.Item, folder: Path, result: CheckResult, *, has_headline: bool = True) -> None:
-    """Add `result`'s verdict to the test's properties. Unless VALID or SKIPPED, add a report on the run in `folder`.
+def attach(
+    item: pytest.Item, run: Run, result: CheckResult, evidence: Callable[[], Evidence], *, has_headline: bool = True
+) -> None:
+    """Add `result`'s verdict to the test's properties. Unless VALID or SKIPPED, add a report on the run.
 
     Pass `has_headline=False` if the test's failure already shows the result's first line.
     """
+    folder = run.folder
     verdict = result.verdict
     earlier = Verdict(str(dict(item.user_properties).get("cluster_verdict", Verdict.VALID)))
     if not earlier.exit_status or verdict.rank < earlier.rank:  # A test with several clusters has the worst verdict.
@@ -45,10 +49,12 @@ def attach(item: pytest.Item, folder: Path, result: CheckResult, *, has_headline
         item.user_properties += [("cluster_verdict", verdict.value), ("cluster_reason", reason)]
         if verdict.exit_status or item.config.stash[OPTIONS].stores_valid_runs:
             item.user_properties.append(("cluster_run", str(folder)))
-    if hook_files.hooks_requested() and store.read(folder).manifest.has_stack_hooks:
+    if hook_files.hooks_requested() and run.stored.manifest.has_stack_hooks:
         item.user_properties.append(("cluster_note", hook_files.NOTE))
     if verdict.exit_status:
-        headline, *lines = _section(store.read(folder), result)
+        stored = run.stored
+        view = RunView(stored, evidence(), run.results, stored.case(), list(read_log(stored)))
+        headline, *lines = _section(view, result)
         if has_headline or not headline.endswith(result.reason):
             lines.insert(0, headline)
         item.add_report_section("call", "cluster", "\n".join(lines))
@@ -59,19 +65,19 @@ def attach_waivers(item: pytest.Item, counts: Mapping[str, int]) -> None:
     item.user_properties += [("cluster_waiver", line) for line in terminal.waivers(counts)]
 
 
-def _section(run: store.StoredRun, result: CheckResult) -> list[str]:
-    view = view_of(run)
+def _section(view: RunView, result: CheckResult) -> list[str]:
     violations = [other for other in distinct_violations(view.results) if other != result]
     bypass = bypass_reason(view.evidence)
     if bypass and bypass not in (result.reason, *result.notes):
         result = replace(result, notes=(*result.notes, bypass))
     others = [other if other.verdict is Verdict.FAILED else replace(other, details=()) for other in violations]
-    return brief(view, [result, *others], terminal.repeat_command(run))
+    return brief(view, [result, *others], terminal.repeat_command(view.run))
 
 
 def summary_table(reports: Iterable[pytest.TestReport]) -> str:
     """Return a Markdown table of the tests' verdicts, worst first."""
-    results = {report.nodeid: dict(report.user_properties) for report in reports}
+    in_order = sorted(reports, key=lambda report: report.when == "teardown")
+    results = {report.nodeid: dict(report.user_properties) for report in in_order}
     rows = [(test, str(found["cluster_verdict"]), str(found["cluster_reason"])) for test, found in results.items()]
     rows.sort(key=lambda row: (Verdict(row[1]).rank, row))
     lines = [f"| {' | '.join(map(_cell, row))} |" for row in rows[:MAX_ROWS]]

@@ -5,10 +5,10 @@ import os
 import sys
 import warnings
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import fields, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, Self
+from typing import TYPE_CHECKING, Any, Self
 
 import pytest
 
@@ -17,14 +17,14 @@ from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.core.case import PROFILES
 from bench.core.errors import UnsupportedError
 from bench.core.evidence import Evidence
-from bench.core.verdict import CheckResult, Verdict, by_precedence, combined, count_waivers, first_violation
+from bench.core.verdict import CheckResult, Verdict, count_waivers
 from bench.pytest_plugin import reporting
 from bench.pytest_plugin.options import NO_SEEDED_BUG, OPTIONS, PREFIX
 from bench.pytest_plugin.time_limits import TIME_LIMITS
 from bench.report.brief import early_brief
 from bench.report.terminal import reason_and_advice
 from bench.runs import store
-from bench.runs.checking import CRASHED, OUTCOME, check_last_test
+from bench.runs.checking import CRASHED, OUTCOME
 from bench.runs.manifest import RunKind
 from bench.runs.runner import Run, open_run
 from bench.runs.specs import Announce, Requirements, RunSpec, spec_of
@@ -108,7 +108,10 @@ def spec_of_marker(
 
 
 class ClusterRun:
-    """The cluster and checks of one test. It takes the `cluster` marker's arguments; wrong ones raise UserError."""
+    """A cluster that is healed and checked after each test, and stopped at the teardown of its fixture.
+
+    It takes the `cluster` marker's arguments. Wrong ones raise UserError.
+    """
 
     def __init__(self, owner: pytest.Item | pytest.Module, *, skip_inconclusive: bool = False, **marker: Any) -> None:
         self._spec = spec_of_marker(owner, **marker)
@@ -117,22 +120,22 @@ class ClusterRun:
         self._config = owner.config
         self._options = owner.config.stash[OPTIONS]
         self._skip_inconclusive = skip_inconclusive
-        self._reported: list[CheckResult] = []
-        """The failures and warnings of earlier tests, if they share the cluster."""
+        self._reported = set[object]()
+        """The `_identity` of each failure and warning so far, which the stop must not repeat."""
         self._reported_waivers = Counter[str]()
         self._exits = contextlib.ExitStack()
-        self._stage: Literal["in test", "between tests", "kept for pdb", "stopped"] = "in test"
-        """The stage is "in test" until the test's checks have ended, so at teardown it means an interruption."""
+        self.item_in_teardown: pytest.Item | None = None
+        """The test that gets any new result of the stop. None if pytest is interrupted before a test is checked."""
         self._is_for_pdb = self._spec.manifest.backend == "live" and owner.config.getoption("usepdb")
         self._keep_cluster = keep_cluster_of(owner.config) if self._options.keep and not self._is_for_pdb else None
 
     @property
     def has_ended(self) -> bool:
-        return self._stage in ("kept for pdb", "stopped")
+        return self._session.has_ended
 
     @contextlib.contextmanager
     def started(self) -> Iterator[Self]:
-        """Start the cluster, and stop it when the block ends at the latest. Raises UserError if it cannot start."""
+        """Start the cluster, and stop it when the block ends. Raises UserError if it cannot start."""
         # With --pdb, a failure callback only leaves the faults active. `after_test` keeps the cluster for the prompt.
         on_failure = (lambda *_: None) if self._is_for_pdb else self._keep_cluster
         with option_prefix(PREFIX), mute_drivers(), self._exits:
@@ -147,23 +150,31 @@ class ClusterRun:
             yield self
             self._finish_at_teardown()
 
+    @existing_folder()
     def _finish_at_teardown(self) -> None:
-        match self._stage:
-            case "in test":
+        """Stop the cluster, and report any result that the teardown of fixtures or the stop has added."""
+        item = self.item_in_teardown
+        had_ended = self.has_ended
+        if item is None:
+            if not had_ended:
                 self._session.abort(KeyboardInterrupt())
-                with contextlib.suppress(KeyboardInterrupt):  # Pytest is exiting, and would not catch a second Ctrl-C.
-                    report_or_discard(self._config, self._finish())
-            case "kept for pdb":
+                self._session.mark_end()
+            with contextlib.suppress(KeyboardInterrupt):  # Pytest is exiting, and would not catch a second Ctrl-C.
                 report_or_discard(self._config, self._finish())
-            case "between tests":  # The teardown of other fixtures can still use a shared cluster.
-                run = self._finish()
-                report_or_discard(self._config, run)
-                _fail_or_warn(by_precedence(self._unreported(run))[0], run.folder, has_report=False)
+            return
+        with as_test_outcome():
+            run = self._finish()
+            report_or_discard(self._config, run, is_cited=bool(self._reported))
+            if not had_ended:
+                exit_if_terminated(self._keep_cluster, run)
+            new = [result for result in run.results if _identity(result) not in self._reported]
+            if any(result.verdict.exit_status for result in new):
+                report(item, replace(run, results=tuple(new)), run.stored.evidence, may_fail=True)
 
     def before_test(self, item: pytest.Item) -> None:
         """Skip the test if the cluster lacks a capability that its marker needs."""
-        if not self.has_ended:
-            self._stage = "in test"
+        self.item_in_teardown = None
+        self._session.watch()
         with as_test_outcome():
             for marker in item.iter_markers("cluster"):
                 needs = convert(marker.kwargs.get("needs", ()), Sequence[str], "needs", MARKER)
@@ -174,88 +185,67 @@ class ClusterRun:
     def after_test(self, item: pytest.Item, error: BaseException | None) -> None:
         """Check the cluster after a test that raised `error`, if any. Fail or skip the test if the checks say so."""
         with as_test_outcome():
-            try:
-                if not self.has_ended:
-                    self._stage = "between tests"
-                    self._conclude(item, error)
-            except KeyboardInterrupt:
-                if self._stage != "stopped":
-                    self._stage = "in test"
-                raise
+            if not self.has_ended:
+                self._conclude(item, error)
             if isinstance(error, UnsupportedError):
                 raise error
 
     def _conclude(self, item: pytest.Item, error: BaseException | None) -> None:
-        outcome = self._session.end_test(error)
-        is_skipped = outcome.verdict is Verdict.SKIPPED
-        may_fail = error is None or is_skipped
-        if self._is_for_pdb and (failure := self._keep_for_prompt()):
-            if may_fail:
-                _fail_or_warn(failure, self._session.folder)
-            return
-        results = self._results_of_test(outcome, error)
-        waivers = count_waivers(results)
+        session = self._session
+        outcome = session.end_test(error)
+        run = session.check_test()
+        if error is None and run.verdict.is_failure:
+            session.mark_end()
+        self._reported.update(_identity(result) for result in run.results if result.verdict.exit_status)
+        self._keep_if_failed(run)
+        if self.has_ended and run.verdict.is_failure:
+            session.stop_recording()
+        waivers = count_waivers(run.results)
         reporting.attach_waivers(item, waivers - self._reported_waivers)
-        self._reported_waivers = waivers
-        if is_skipped and not first_violation(results):
-            results = [outcome]
-        run = self._session.run if self.has_ended else None
-        try:
-            report(item, self._session.folder, results, may_fail=may_fail)
-        finally:
-            if run:
-                report_or_discard(self._config, run)
-        decisive = by_precedence(results)[0]
-        if error is None and self._skips_inconclusive(item) and decisive.verdict is Verdict.UNKNOWN:
-            raise UnsupportedError(f"inconclusive: {decisive.check}: {decisive.reason}")
-        if error is None and run and run.missed:
+        self._reported_waivers |= waivers
+        report(item, run, session.evidence_so_far, may_fail=error is None or outcome.verdict is Verdict.SKIPPED)
+        if error is None and self._skips_inconclusive(item) and run.verdict is Verdict.UNKNOWN:
+            raise UnsupportedError(f"inconclusive: {run.decisive.check}: {run.decisive.reason}")
+        if error is None and run.missed:
             raise UnsupportedError(f"inconclusive: {run.missed}")
-
-    def _results_of_test(self, outcome: CheckResult, error: BaseException | None) -> list[CheckResult]:
-        return self._unreported(self._finish())
-
-    def _unreported(self, run: Run) -> list[CheckResult]:
-        """Return the run's check results, except those already reported for an earlier test."""
-
-        def identity(result: CheckResult) -> object:
-            return result.check, result.at_s, result.verdict.is_failure
-
-        reported = set(map(identity, self._reported))
-        return [result for result in run.results if identity(result) not in reported]
 
     def _skips_inconclusive(self, item: pytest.Item) -> bool:
         return self._skip_inconclusive
 
-    def _keep_for_prompt(self) -> CheckResult | None:
-        """Run the recovery phase, and return the run's failure or None. A failed cluster stays up for --pdb."""
+    def _keep_if_failed(self, run: Run) -> None:
+        """With --cluster-keep or --pdb, let the user inspect a failed cluster before any teardown changes it."""
+        if not (run.verdict.is_failure and (self._keep_cluster or self._is_for_pdb)):
+            return
         from bench.control.keep import kept  # Slow to import.
         from bench.control.lifecycle import StopRequests
 
-        self._session.recover()
-        failure = self._session.failure_so_far()
-        if failure is not None:
-            self._session.mark_end()
-            self._stage = "kept for pdb"
+        self._session.mark_end()
+        if self._keep_cluster:
+            self._keep_cluster(self.cluster, run.decisive)
+            exit_if_terminated(self._keep_cluster, run)
+        else:
             with _uncaptured(self._config):
-                self._exits.enter_context(kept(self.cluster, failure, StopRequests()))
-        return failure
+                self._exits.enter_context(kept(self.cluster, run.decisive, StopRequests()))
 
     def _finish(self) -> Run:
-        self._stage = "stopped"
         self._exits.close()
-        exit_if_terminated(self._keep_cluster, self._session.run)
         return self._session.run
 
 
+def _identity(result: CheckResult) -> object:
+    """Return a key that stays the same if a result is found again. A check's time can move with the run's end."""
+    at_s = result.at_s if result.check == OUTCOME else None
+    return result.check, at_s, result.verdict.is_failure, result.verdict.is_violation
+
+
 class SharedClusterRun(ClusterRun):
-    """The cluster of a module. It is healed and checked after each test, and stopped if that fails."""
+    """The cluster of a module, whose tests' markers must agree with it."""
 
     def __init__(self, owner: pytest.Module, **marker: Any) -> None:
         super().__init__(owner, **marker)
         if self._spec.precondition:
             raise UserError("shared_cluster cannot check a precondition: its run covers many tests; use `cluster`")
         self._marker = MARKER_DEFAULTS | marker
-        self._test_began_s = 0.0
 
     def before_test(self, item: pytest.Item) -> None:
         """Fail the test if its marker asks for another cluster, and skip it if this one lacks a capability it needs."""
@@ -280,19 +270,6 @@ class SharedClusterRun(ClusterRun):
                 "cluster; move that to `pytestmark`, or use the fixture `cluster`"
             )
         return wanted
-
-    def _results_of_test(self, outcome: CheckResult, error: BaseException | None) -> list[CheckResult]:
-        has_unraised_error = outcome.verdict.is_failure and error is None
-        if has_unraised_error or not self._session.recover():
-            return super()._results_of_test(outcome, error)
-        checked = check_last_test(self._spec.checks, self._session.evidence_so_far(), self._test_began_s)
-        if combined(checked).is_failure:
-            return super()._results_of_test(outcome, error)
-        own = [result for result in checked if result.at_s is None or result.at_s >= self._test_began_s]
-        results = [outcome, *own]
-        self._reported += [result for result in results if result.verdict.exit_status]
-        self._test_began_s = self.cluster.now_s
-        return results
 
 
 @contextlib.contextmanager
@@ -374,30 +351,30 @@ def _print_step(step: InstallStep) -> None:
         print(printable(str(step)), file=sys.stderr)
 
 
-def report(item: pytest.Item, folder: Path, results: Sequence[CheckResult], *, may_fail: bool) -> None:
+def report(item: pytest.Item, run: Run, evidence: Callable[[], Evidence], *, may_fail: bool) -> None:
     """Attach the worst check result to the test's report. With `may_fail`, also fail the test or warn as it implies."""
-    decisive = by_precedence(results)[0]
+    decisive = run.decisive
     fails = may_fail and decisive.verdict.is_failure
     if not may_fail and (decisive.check, decisive.rule) == (OUTCOME, CRASHED):
         decisive = replace(decisive, details=())  # Pytest prints the traceback of the test's own exception.
-    reporting.attach(item, folder, decisive, has_headline=not fails)
-    for result in results:
+    reporting.attach(item, run, decisive, evidence, has_headline=not fails)
+    for result in run.results:
         if result.check == REAL_PARTITIONS:
             warnings.warn(result.reason, stacklevel=1)
     if may_fail:
-        _fail_or_warn(decisive, folder)
+        _fail_or_warn(decisive, run.folder)
 
 
-def _fail_or_warn(result: CheckResult, folder: Path, *, has_report: bool = True) -> None:
-    headline = f"{result.verdict} {result.check}: {result.reason}"
+def _fail_or_warn(result: CheckResult, folder: Path) -> None:
     if result.verdict.is_failure:
-        pytest.fail(headline if has_report else f"{headline}; see {folder}", pytrace=False)
+        pytest.fail(f"{result.verdict} {result.check}: {result.reason}", pytrace=False)
     if result.verdict is Verdict.UNKNOWN:
         warnings.warn(f"{result.verdict} {result.check}: {reason_and_advice(result)}; see {folder}", stacklevel=1)
 
 
-def report_or_discard(config: pytest.Config, run: Run) -> None:
-    if not run.verdict.exit_status and not config.stash[OPTIONS].stores_valid_runs:
+def report_or_discard(config: pytest.Config, run: Run, *, is_cited: bool = False) -> None:
+    """Write the run's report, or delete a run that has passed, unless a test's output cites it."""
+    if not (run.verdict.exit_status or is_cited or config.stash[OPTIONS].stores_valid_runs):
         store.remove(run.folder)
         return
     from bench.report.page import try_write_report  # Slow to import.

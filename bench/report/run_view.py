@@ -38,7 +38,7 @@ class RunView:
         return self.explain(violation) if violation else None
 
     def explain(self, violation: CheckResult) -> Explanation:
-        return explain(violation, self.evidence, self.run.manifest.seconds or 0.0)
+        return explain(violation, self.evidence, self.run.manifest.seconds or self.evidence.end_s)
 
     @cached_property
     def chart(self) -> Chart:

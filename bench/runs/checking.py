@@ -105,23 +105,52 @@ def check_all(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck | No
     return tuple(with_unread_data(with_other_anomalies(linked), evidence))
 
 
-def check_last_test(checks: Iterable[AnyCheck], evidence: Evidence, since_s: float) -> tuple[CheckResult, ...]:
-    """Run the checks after a test that began at `since_s` on a cluster shared with earlier tests.
+class RepeatedChecks:
+    """The checks of a run that is checked after each test, and again once its cluster has stopped.
 
-    The checks that faults took effect and enough requests succeeded see only this test. The others see the whole run.
+    The checks of the history and the traces are expensive. Once passed, they run again only if their input has grown.
     """
+
+    def __init__(self, checks: Sequence[AnyCheck]) -> None:
+        self._checks = checks
+        self._passed: dict[AnyCheck, tuple[object, list[CheckResult]]] = {}
+        """The extent of each check's last input, and its results."""
+
+    def check(self, evidence: Evidence, since_s: float = 0.0) -> tuple[CheckResult, ...]:
+        """Run the checks for the test that began at `since_s`.
+
+        The checks that faults took effect and enough requests succeeded see only that test. The others see all tests.
+        """
+        own = _of_last_test(evidence, since_s)
+
+        def run(check: AnyCheck, whole: Evidence) -> list[CheckResult]:
+            if check in (faults_hit, some_fault_hit, enough_operations_succeed):
+                return run_check(check, own, limit)
+            if check not in (*OF_WORKLOADS, *TRACE_CHECKS) or check in failed:
+                return run_check(check, whole, limit)
+            traced = list(map(len, whole.traces.values())) if check in TRACE_CHECKS else []
+            extent = [op.completed_s for op in whole.history], traced
+            last_extent, results = self._passed.get(check, (None, []))
+            if extent != last_extent:
+                results = run_check(check, whole, limit)
+            if any(result.verdict.exit_status for result in results):
+                failed.add(check)  # `check_all` may now run it on parts of the evidence.
+            else:
+                self._passed[check] = extent, results
+            return results
+
+        failed = set[AnyCheck]()
+        with time_limits(LIMIT_S) as limit:
+            return check_all(self._checks, evidence, run)
+
+
+def _of_last_test(evidence: Evidence, since_s: float) -> Evidence:
+    """Return the evidence without the faults and requests that began before `since_s`."""
     faults = FaultArmed | FaultBegan | FaultEnded
     earlier = {record.number for record in evidence.timeline if isinstance(record, faults) and record.at_s < since_s}
     timeline = (record for record in evidence.timeline if not (isinstance(record, faults) and record.number in earlier))
     history = (op for op in evidence.history if op.invoked_s >= since_s)
-    own = replace(evidence, timeline=tuple(timeline), history=tuple(history))
-
-    def run(check: AnyCheck, whole: Evidence) -> list[CheckResult]:
-        examined = own if check in (faults_hit, some_fault_hit, enough_operations_succeed) else whole
-        return run_check(check, examined, limit)
-
-    with time_limits(LIMIT_S) as limit:
-        return check_all(checks, evidence, run)
+    return replace(evidence, timeline=tuple(timeline), history=tuple(history))
 
 
 def violations_so_far(checks: Iterable[AnyCheck], evidence: Evidence, since_s: float) -> list[CheckResult]:

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from bench import PROGRAM
-from bench.backends.live.backend import LiveCluster
+from bench.backends.live.backend import LiveBackend, LiveCluster
 from bench.checkers.client_errors import unless_client_error
 from bench.checkers.fault_coverage import coverage_of
 from bench.checkers.notes import with_notes
@@ -89,9 +89,10 @@ def open_run(spec: RunSpec, runs: Path | None, on_failure: OnFailure | None = No
                 running.callback(session.stop)
                 session.start()
                 yield session
+                is_unreported = not session.has_ended
                 session.recover()
                 session.mark_end()
-                if on_failure and (failure := session.failure_so_far()):
+                if on_failure and is_unreported and (failure := session.failure_so_far()):
                     on_failure(session.started_cluster(), failure)
         except BaseException as error:
             if not _is_disk_full(error):
@@ -195,6 +196,11 @@ class Session:
         """All results, once the block of `open_run` has ended."""
         self._outcomes: list[CheckResult] = []
         """The outcome of each test, and of each error in another phase. Tests can share a cluster."""
+        self._checks = checking.RepeatedChecks(spec.checks)
+        self._checked_outcomes = 0
+        self._checked_until_s = 0.0
+        self.has_ended = False
+        """Whether the run's end is recorded. Its cluster may still be running, but cannot take another test."""
         self._start_error: BaseException | None = None
         self._skipped: CheckResults | None = None
         """The result of a run whose cluster lacks a capability that it needs."""
@@ -202,6 +208,7 @@ class Session:
         self._running = ExitStack()
         self._recording = recording
         self._simulated: SimulatedCluster | None = None
+        self._digest: str | None = None
         self._probes: ServiceProbes | None = None
         self._cluster = self._new_cluster()
         self._backend = self._cluster.backend
@@ -298,13 +305,17 @@ class Session:
     def _start_fail_fast(self) -> None:
         spec = self._spec
         backend = self._backend
-        policy = fail_fast.FailFastPolicy(
-            self._find_violations, self._stops_run, self._announce, self._shortens_recovery, self._keeps_faults
-        )
-        backend.fail_fast.watch(policy)
+        self.watch()
         if spec.manifest.backend == "live" and (spec.announce or spec.is_wanted or self._keeps_faults):
             self._running.enter_context(backend.repeating(fail_fast.POLL_S, backend.fail_fast.check_if_due))
         self._running.callback(backend.fail_fast.stop)
+
+    def watch(self) -> None:
+        """Look for violations while the next test runs."""
+        policy = fail_fast.FailFastPolicy(
+            self._find_violations, self._stops_run, self._announce, self._shortens_recovery, self._keeps_faults
+        )
+        self._backend.fail_fast.watch(policy)
 
     def _find_violations(self, evidence: Evidence, since_s: float) -> list[CheckResult]:
         spec = self._spec
@@ -415,6 +426,9 @@ class Session:
 
     def mark_end(self) -> None:
         """Record the run's end time, and how often each fault that is still active has taken effect."""
+        if self.has_ended:
+            return
+        self.has_ended = True
         self._backend.fail_fast.stop()
         self._is_recovery_due = False
         if not self._start_error:
@@ -422,18 +436,52 @@ class Session:
                 self._cluster.injector.end_scenario()
 
     def evidence_so_far(self) -> Evidence:
-        is_live = isinstance(self._cluster, LiveCluster)  # Its nodes write their traces to disk.
-        return self._recording.evidence() if self._recording and is_live else self._backend.evidence()
+        if self._recording and isinstance(self._cluster, LiveCluster):  # Its nodes write their traces to disk.
+            now_s = self._cluster.now_s  # A file that is read later must not show an effect without its cause.
+            return self._recording.evidence().until(now_s)
+        return self._backend.evidence()
+
+    def check_test(self) -> Run:
+        """Run the recovery phase and the checks after `end_test`. Return the result of that test alone.
+
+        The cluster keeps running. The run ends if the cluster has not recovered, or if a check has failed.
+        """
+        if not self.recover():
+            self.mark_end()
+        if self._keeps_faults:  # A FailFastError would make pytest skip the teardown of the remaining fixtures.
+            self._backend.fail_fast.stop()
+        with self._phase(Phase.STOP):
+            self._backend.processes.reap()
+            if isinstance(self._backend, LiveBackend):
+                self._backend.flush_evidence()
+        since_s = self._checked_until_s
+        evidence = self.evidence_so_far()
+        checked = self._checks.check(evidence, since_s)
+        self._checked_until_s = self._cluster.now_s
+        if combined(checked).is_failure:
+            self.mark_end()
+        else:
+            checked = tuple(result for result in checked if result.at_s is None or result.at_s >= since_s)
+        results = self._with_outcomes(checked, self._outcomes[self._checked_outcomes :], evidence)
+        self._checked_outcomes = len(self._outcomes)
+        return Run(self.folder, results.all, evidence.end_s, None, missed=_unmet_precondition(self._spec, evidence))
 
     def failure_so_far(self) -> CheckResult | None:
         """Run the checks now. Return the first violation, or else the first test failure or error, or None."""
         if self._start_error:
             return None
         violation = first_violation(checking.check_all(self._spec.checks, self.evidence_so_far()))
-        return violation or next(iter(self._failures()), None)
+        return violation or next(iter(_failures(self._outcomes)), None)
 
-    def _failures(self) -> list[CheckResult]:
-        return [outcome for outcome in self._outcomes if outcome.verdict.exit_status]
+    def stop_recording(self) -> None:
+        """Leave all later events out of a run that has ended, since no recovery phase would read their data back."""
+        assert self._recording is not None
+        self._store_simulation(self._recording)
+        self._recording.stop_recording()
+
+    def _store_simulation(self, recording: Recording) -> None:
+        if self._simulated and self._digest is None:
+            self._digest = _store_simulation(self._simulated, recording)
 
     def stop(self) -> None:
         # The outer block stops the cluster if a signal arrives while the time limit starts its thread.
@@ -458,7 +506,7 @@ class Session:
             self.results = (self._skipped or self._check(self._backend.evidence())).all
             return
         recording.end_writes()
-        digest = _store_simulation(self._simulated, recording) if self._simulated else None
+        self._store_simulation(recording)
         results = self._skipped or CheckResults()
         coverage = Coverage()
         missed = ""
@@ -467,34 +515,46 @@ class Session:
             results = self._check(evidence)
             coverage = _coverage(self._spec, results, evidence)
             missed = _unmet_precondition(self._spec, evidence)
-        recording.finish(results, digest)
+        recording.finish(results, self._digest)
         self.results = results.all
         seconds = recording.manifest.seconds or 0.0
-        self.run = Run(recording.folder, results.all, seconds, digest, coverage, missed)
+        self.run = Run(recording.folder, results.all, seconds, self._digest, coverage, missed)
 
     def _check(self, evidence: Evidence) -> CheckResults:
-        outcomes = [with_notes(outcome, evidence) for outcome in self._final_outcomes(evidence)]
+        if self._checked_outcomes:
+            checked = self._checks.check(evidence)
+        else:
+            checked = checking.check_run(self._spec.manifest.kind, self._spec.checks, evidence)
+        return self._with_outcomes(checked, self._outcomes, evidence)
+
+    def _with_outcomes(
+        self, checked: tuple[CheckResult, ...], outcomes: list[CheckResult], evidence: Evidence
+    ) -> CheckResults:
+        outcomes = [with_notes(outcome, evidence) for outcome in self._final_outcomes(outcomes, evidence)]
         outcomes = [unless_client_error(outcome, evidence) for outcome in outcomes]
-        checked = checking.check_run(self._spec.manifest.kind, self._spec.checks, evidence)
         if any(began.is_short for began in evidence.records(RecoveryBegan)) and not first_violation(checked):
             outcomes.append(UNCONFIRMED)
         if combined(outcomes) is Verdict.SKIPPED and not first_violation(checked):
             checked = ()
         return CheckResults(online=(*self._spec.skipped, *outcomes), offline=checked)
 
-    def _final_outcomes(self, evidence: Evidence) -> list[CheckResult]:
+    def _final_outcomes(self, outcomes: list[CheckResult], evidence: Evidence) -> list[CheckResult]:
         """Return the failed outcomes of the run's tests and phases, or a single overall outcome if none failed.
 
         That outcome is VALID only if a test and any required recovery phase have finished.
         """
-        if failures := self._failures():
+        if failures := _failures(outcomes):
             return failures
-        if not self._outcomes:
+        if not outcomes:
             return [checking.DID_NOT_END]
-        outcome = min(self._outcomes, key=lambda outcome: outcome.verdict.rank)
+        outcome = min(outcomes, key=lambda outcome: outcome.verdict.rank)
         if outcome.verdict is Verdict.VALID and self._spec.has_recovery_phase and not finished_recovery(evidence):
             return [SKIPPED_RECOVERY if _hit_ignored_failure(evidence.timeline) else UNFINISHED_RECOVERY]
         return [outcome]
+
+
+def _failures(outcomes: Iterable[CheckResult]) -> list[CheckResult]:
+    return [outcome for outcome in outcomes if outcome.verdict.exit_status]
 
 
 def _hit_ignored_failure(timeline: Iterable[Record]) -> bool:

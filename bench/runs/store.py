@@ -11,7 +11,7 @@
         report.html          all of the above as a page
         cluster.log, toxiproxy.log, prometheus.log, prometheus/
         up.log               the output of `up --detach` after it has returned
-        kept.log             the nodes' log while `--keep` kept the cluster
+        kept.log             the nodes' log after a failed run's end, as while `--keep` kept the cluster
 
 `Recording` writes a run, one unbuffered write per line, so a killed bench loses at most one line. It holds a file lock
 meanwhile, which distinguishes a running bench from a killed one. `StoredRun` reads a run. The manifest of a finished
@@ -163,7 +163,9 @@ class Recording:
         self.trace_file(node).write_bytes(msgspec.json.Encoder().encode_lines(records))
 
     def stop_recording(self) -> None:
-        """Exclude all later events from the run, although the cluster keeps running (`--keep`)."""
+        """Exclude all later events from the run, although the cluster keeps running, as with `--keep`."""
+        if self._ended_s is not None:
+            return
         traces = (self.folder / TRACE.format(node) for node in self.manifest.plan.nodes)
         with self._lock:
             self._final_sizes = {file: file.stat().st_size for file in (*traces, self.log) if file.exists()}
@@ -175,7 +177,7 @@ class Recording:
             self._over = True
         while self._final_sizes:
             file, size = self._final_sizes.popitem()
-            if file == self.log:
+            if file == self.log and file.stat().st_size > size:
                 (self.folder / KEPT_LOG).write_bytes(file.read_bytes()[size:])
             os.truncate(file, size)
 

@@ -148,8 +148,10 @@ def run_experiment(experiment: Experiment, item: pytest.Item, folder: Path) -> R
         with run.started():
             run.before_test(item)
             error = _Test(experiment, run.cluster).run()
-            run.after_test(item, error)
-            is_green = error is None
+            with contextlib.suppress(pytest.fail.Exception):
+                run.after_test(item, error)
+                is_green = error is None
+            run.item_in_teardown = item
     assert isinstance(run.cluster.backend, ModelBackend)
     truth = run.cluster.backend.system
     (stored,) = finished
@@ -172,7 +174,7 @@ def _model_in_plugin(experiment: Experiment, config: pytest.Config, folder: Path
         patch.setitem(config.stash, OPTIONS, read(config)._replace(runs=folder))  # type: ignore[arg-type]
         patch.setattr(runs, "open_run", open_run)
         patch.setattr(runs, "fetch", lambda *_: None)
-        patch.setattr(runs, "report_or_discard", lambda _, run: finished.append(run))
+        patch.setattr(runs, "report_or_discard", lambda _, run, **__: finished.append(run))
         patch.setattr(reporting, "attach", lambda *_, **__: None)
         # One limit for the whole run saves the threads of its phases and checks.
         patch.setattr(runner, "time_limit", contextlib.nullcontext)

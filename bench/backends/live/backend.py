@@ -201,12 +201,18 @@ class LiveBackend(Backend):
         for name, version in first_versions(self.state.spec, self.nodes):
             self.processes.set_version(name, version)
 
-    def stop_recording(self) -> None:
-        """Stop recording the run, after a last scan of proxy bypasses and node versions. The cluster keeps running."""
+    def flush_evidence(self) -> None:
+        """Record the proxy bypasses, node versions and log lines that might otherwise appear only at the stop."""
         self.links.wait_for_scan()
         self.links.scan_bypasses()
         for node in self._nodes.values():
             node.observe_version()
+            if incarnation := node.incarnation:
+                incarnation.printed()
+
+    def stop_recording(self) -> None:
+        """Stop recording the run. The cluster keeps running."""
+        self.flush_evidence()
         self.recording.stop_recording()
         self.state.log.add_warning("the scenario has ended; its cluster keeps running")
 

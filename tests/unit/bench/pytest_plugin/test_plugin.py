@@ -11,10 +11,11 @@ import pytest
 
 from bench.core.case import Case
 from bench.core.violation import FailureSignature, StoredViolation
-from bench.runs import store
+from bench.runs import checking, store
 from bench.runs.runner import run_case
 from bench.scenarios.known_bugs import BUGS
 from bench.search import search_result
+from bench.workloads.key_value import CLIENTS
 from tests.docs import PAGES, differences, write_files
 from tests.model.toy import modelled
 from tests.register import describe
@@ -154,15 +155,42 @@ def test_gets_a_new_one(shared_cluster): assert shared_cluster.read_newest("x") 
     result.stdout.fnmatch_lines(["*healed_and_idle PASSED*", "*gets_a_new_one PASSED*"])
 
 
-def test_a_shared_cluster_gets_a_recovery_after_the_teardown_of_fixtures(pytester: pytest.Pytester) -> None:
-    tests = """
+@pytest.mark.parametrize("fixture", ["cluster", "shared_cluster", "cluster_factory()"])
+@pytest.mark.parametrize(
+    ("body", "key", "outcomes", "verdict"),
+    [
+        ("db.kill('leader')", "good", {"passed": 1}, "VALID"),
+        ("db.kill('leader'); assert False", "good", {"failed": 1}, "FAILED"),
+        ("db.put('bad', '1')", "good", {"failed": 1}, "INVALID"),
+        ("pass", "bad", {"passed": 1, "errors": 1}, "INVALID"),
+    ],
+)
+def test_a_fixture_can_use_the_cluster_in_its_teardown(
+    pytester: pytest.Pytester, fixture: str, body: str, key: str, outcomes: dict[str, int], verdict: str
+) -> None:
+    tests = f"""
 @pytest.fixture
-def tidy(shared_cluster):
-    yield
-    shared_cluster.put("z", "1")
-def test_it(tidy): pass
+def db({fixture.removesuffix("()")}):
+    db = {fixture}
+    yield db
+    db.put({key!r}, "2")
+def test_it(db): {body}
 """
-    run(pytester, tests, "-W", "error:UNKNOWN").assert_outcomes(passed=1)
+    result = run(pytester, tests)
+    assert result.parseoutcomes() == outcomes
+    assert f"test_it | {verdict} |" in (pytester.path / "summary.md").read_text()
+    if "failed" in outcomes:
+        result.stdout.fnmatch_lines(["events before the *", "report: *", "replay: *"])
+
+
+@pytest.mark.parametrize(("teardown", "times"), [("pass", 1), ("cluster.put('x', '2')", 2)])
+def test_the_history_is_checked_again_only_if_it_has_grown(
+    pytester: pytest.Pytester, teardown: str, times: int
+) -> None:
+    tests = f"@pytest.fixture\ndef db(cluster): yield cluster; {teardown}\ndef test_it(db): db.put('x', '1')"
+    with mock.patch.object(checking, "run_check", wraps=checking.run_check) as run_check:
+        run(pytester, tests).assert_outcomes(passed=1)
+    assert [call.args[0] for call in run_check.call_args_list].count(CLIENTS[0]) == times
 
 
 @pytest.mark.parametrize("fixture", ["cluster", "shared_cluster"])
