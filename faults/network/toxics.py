@@ -184,6 +184,8 @@ class Toxics:
         self._servers = servers
         self._discarded = frozenset[Route]()
         """Routes that hold traffic while their target does not listen, and therefore point to the discard server."""
+        self._has_user_proxies = False
+        """Whether the user has ever added a proxy. Resetting its server would enable it, and remove its toxics."""
 
     def add_server(self, server: ToxiproxyServer) -> None:
         """Record that the proxies of a newly started Toxiproxy have no toxics. It must already be in `servers`."""
@@ -212,6 +214,8 @@ class Toxics:
         A proxy that the user has deleted, disabled or redirected is recreated, and reported as a REFUSE cut.
         """
         proxies = server.proxies()
+        if proxies.keys() - {route.name for route in server.routes}:
+            self._has_user_proxies = True
         changes = []
         for route in server.routes:
             proxy = proxies.get(route.name)
@@ -303,7 +307,8 @@ class Toxics:
 
     def _finish(self, server: ToxiproxyServer, changes: Collection[ProxyChange]) -> None:
         needs_order = any(change.obstructing_limits() for change in changes)
-        if changes and not needs_order and all(self.applied[route] == CLEAR for route in server.routes):
+        may_reset = not needs_order and not self._has_user_proxies
+        if changes and may_reset and all(self.applied[route] == CLEAR for route in server.routes):
             server.reset()  # This is three times faster than healing link by link.
             return
         for change in changes:

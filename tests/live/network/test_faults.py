@@ -780,6 +780,14 @@ def test_a_disabled_deleted_or_redirected_proxy_is_a_cut_until_it_is_enabled(pro
     assert proxy.network.events() == ["+Delay", *["+Cut", "-Cut"] * 3]
 
 
+def test_a_heal_leaves_the_users_own_proxy_alone(proxy: EchoProxy, api: Api) -> None:
+    api("POST", "/proxies", name="mine", listen="127.0.0.1:0", upstream="127.0.0.1:1", enabled=False)
+    proxy.network.delay([LINK], 1)
+    proxy.network.heal()
+    assert not proxy.server.proxies()["mine"]["enabled"]
+    api("DELETE", "/proxies/mine")
+
+
 def test_the_user_can_end_and_change_the_faults_of_the_bench(proxy: EchoProxy, api: Api) -> None:
     network = proxy.network
     network.delay([LINK], 1)
