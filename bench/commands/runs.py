@@ -75,7 +75,8 @@ def show_command(name: str, in_browser: bool, svg: Path | None, folder: Path | N
     if folder is not None:
         refuse("conflicts with --export; use one of them", "--open", "--svg")
         files = export(run, folder)
-        print_lines(out, "\n  ".join([f"written to {folder}; read the files before you send them", *files]))
+        heading = f"written to {folder}; secrets may remain, so read the files before you send them"
+        print_lines(out, "\n  ".join([heading, *files]))
         return
     if not in_browser and svg is None:
         with out.status("reading"):

@@ -1,4 +1,4 @@
-"""Removes local paths and secrets from exported text."""
+"""Removes local paths and some common forms of secrets from exported text. Other secrets remain."""
 
 import os
 import re
@@ -46,7 +46,7 @@ def redact_source(text: str, folders: Mapping[Path, str]) -> str:
 
 
 def redact(text: str, folders: Mapping[Path, str]) -> str:
-    """Remove secrets, credentials and absolute paths from `text`. `folders` maps paths to their placeholders."""
+    """Remove recognized secrets and absolute paths from `text`. `folders` maps paths to their placeholders."""
     roots = "|".join(re.escape(folder.name) for folder in Path("/").iterdir())
     text = redact_source(text, folders)
     text = re.sub(rf"{PATH_START}/(?:Users|{roots})/(?:[\w.@+-]+/)*", ".../", text)
