@@ -103,7 +103,7 @@ class Monitor(Protocol):
     """
 
     def fires(self, name: str) -> bool:
-        """Return whether the alert with this name is firing for any node now. An unknown name never fires.
+        """Return whether the alert with this name is firing for any node now. Raises UserError for an unknown name.
 
         An alert fires once its condition has held for the duration in its rule, divided by the monitor's speedup.
         This call does not wait for that, so poll it with `wait_until`. Raises UserError if Prometheus has exited, or

@@ -212,6 +212,12 @@ def test_the_no_leader_alert_fires_while_a_majority_is_down(cluster: LiveCluster
 
 
 @pytest.mark.parametrize("cluster", [plan(1)], indirect=True, ids=["one node"])
+def test_a_misspelt_alert_is_refused(cluster: LiveCluster) -> None:
+    with pytest.raises(UserError, match="KonsulNoLeader"):
+        prometheus_of(cluster).fires("KonsulNoLeeder")
+
+
+@pytest.mark.parametrize("cluster", [plan(1)], indirect=True, ids=["one node"])
 def test_prometheus_exit_is_reported_and_the_cluster_keeps_running(cluster: LiveCluster) -> None:
     (process,) = (
         child for child in psutil.Process().children(recursive=True) if child.name() == find_prometheus().name

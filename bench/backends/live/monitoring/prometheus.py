@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from faults import stalls
 from faults.background import background_thread
-from faults.errors import UserError
+from faults.errors import UserError, require_known
 from faults.links import Address
 from faults.network.http_client import HttpClient, HttpResponse
 from faults.processes import managed
@@ -28,6 +28,7 @@ TARGET_REFRESH_S = 1.0
 
 FILES = Path(__file__).parent / "konsul"
 CONFIGURATION = "prometheus.yml"
+ALERTS = "konsul-alerts.yml"
 TARGETS = "targets.json"
 
 DURATION = re.compile(r"\b(\d+)(ms|s|m|h)\b")
@@ -134,6 +135,7 @@ class Prometheus:
 
     def fires(self, name: str) -> bool:
         """Return whether the alert `name` is firing for any node. Raises UserError if the server does not respond."""
+        require_known("alert", name, re.findall(r"- alert: (\w+)", (FILES / ALERTS).read_text()))
         return any(alert.name == name for alert in self.alerts())
 
     def _get(self, path: str, timeout_s: float) -> HttpResponse:
