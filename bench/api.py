@@ -10,7 +10,8 @@ A pytest test needs no import, because the fixture `cluster` is a `Cluster`. Sta
 * Requests, for `Cluster.send`: `Put`, `Get`, `Delete`, `Join`, `Leave`, `Transfer` and `Perform`. Their result is an
   `Operation` with an `Outcome`.
 * What nodes report and do: `NodeStatus` and `FileSyscall`.
-* Errors: `UserError`, and its subclasses `WaitTimeoutError` and `DidNotStartError`.
+* Errors: `UserError`, and its subclasses `WaitTimeoutError`, `DidNotStartError`, `NoSuchNodeError` and
+  `UnsupportedError`.
 * Your own checks: functions from `Evidence` to a `CheckResult` with a `Verdict`, or `linearizable_as` with your model.
 
 docs/guides/pytest.md is the guide.
@@ -23,7 +24,7 @@ from bench.cluster.round_engine.context import RoundContext, Sides
 from bench.cluster.round_engine.fault_round import fault_round
 from bench.cluster.round_engine.load import Load
 from bench.core.case import NodeSettings, PlannedRound, Settings
-from bench.core.errors import DidNotStartError, WaitTimeoutError
+from bench.core.errors import DidNotStartError, NoSuchNodeError, UnsupportedError, WaitTimeoutError
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Join, Leave, Operation, Outcome, Perform, Transfer
 from bench.core.status import NodeStatus
@@ -89,6 +90,7 @@ __all__ = [
     "Load",
     "MessageFaults",
     "Mode",
+    "NoSuchNodeError",
     "NodeSettings",
     "NodeStatus",
     "Operation",
@@ -112,6 +114,7 @@ __all__ = [
     "Toxic",
     "Transfer",
     "Trigger",
+    "UnsupportedError",
     "UserError",
     "Verdict",
     "WaitTimeoutError",

@@ -1,6 +1,7 @@
 """The simulator's `Backend`, and its `Cluster`."""
 
 import math
+import threading
 from collections.abc import Callable, Collection, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, TypeVar
@@ -19,7 +20,7 @@ from bench.cluster.cluster import Cluster
 from bench.cluster.recovery.convergence import has_converged
 from bench.core.capabilities import NOT_SIMULATED
 from bench.core.case import Plan
-from bench.core.errors import WaitTimeoutError
+from bench.core.errors import UnsupportedError, WaitTimeoutError
 from bench.core.operations import Operation, Request
 from bench.core.status import NodeStatus
 from bench.core.timeline import Status
@@ -34,6 +35,7 @@ T = TypeVar("T")
 
 POLL_S = 0.02
 """Maximum interval between checks of a condition. It is also checked after every state change."""
+ONE_THREAD = "cannot use a simulated cluster from a second thread: its time is virtual; use real processes"
 NEGLIGIBLE_DELAY_MS = 20
 """The message delay up to which `check_final_state` does not wait. Even healthy links have messages in flight."""
 
@@ -85,6 +87,20 @@ class SimulatedBackend(Backend):
         super().__init__(state)
         self._last_reported: dict[str, Status] = {}
         self.processes.backend = self
+        self._thread = threading.get_ident()
+        self._has_refused_thread = False
+
+    def _require_own_thread(self) -> None:
+        """Raise UnsupportedError in another thread, which would corrupt the nodes' state."""
+        if threading.get_ident() != self._thread:
+            self._has_refused_thread = True
+            raise UnsupportedError(ONE_THREAD)
+
+    def check_clients(self) -> None:
+        super().check_clients()
+        if self._has_refused_thread:  # That thread may have lost the error.
+            self._has_refused_thread = False
+            raise UnsupportedError(ONE_THREAD)
 
     # Inspection
 
@@ -157,6 +173,7 @@ class SimulatedBackend(Backend):
     # Clients
 
     def call(self, client: int, node: str, request: Request) -> Operation:
+        self._require_own_thread()
         completed: list[Operation] = []
         self.simulator.call(client, node, request, completed.append)
         # This wait always succeeds, because a client timeout also completes the operation.
@@ -173,11 +190,13 @@ class SimulatedBackend(Backend):
         return self.simulator.engine.repeating(interval_s, action)
 
     def pass_time(self, until_s: float) -> None:
+        self._require_own_thread()
         while True:  # A node's crash interrupts the engine.
             with self.processes.running_nodes():
                 return self.simulator.engine.run(until_s)
 
     def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
+        self._require_own_thread()
         simulator = self.simulator
         engine = simulator.engine
         timeout_s *= self.plan.settings.wait_factor

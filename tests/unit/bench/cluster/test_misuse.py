@@ -1,10 +1,11 @@
 """Mistakes in a test that would otherwise let it pass without testing anything."""
 
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from bench.api import Cluster, Put, UserError
+from bench.api import Cluster, Put, UnsupportedError, UserError
 from bench.backends.simulated.backend import SimulatedCluster
 from tests.plans import plan
 
@@ -67,3 +68,10 @@ def test_a_wait_for_a_sent_request_returns_its_failure(cluster: Cluster) -> None
     write = cluster.wait_until(response, "the write ends")
     assert not write.ok
     assert cluster.wait(0, until=response) == write
+
+
+def test_the_simulator_refuses_a_second_thread_even_if_that_loses_the_error(cluster: Cluster) -> None:
+    with ThreadPoolExecutor() as pool:
+        assert isinstance(pool.submit(cluster.put, "x", "2").exception(), UnsupportedError)
+    with pytest.raises(UnsupportedError):
+        cluster.backend.check_clients()
