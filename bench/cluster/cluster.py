@@ -786,7 +786,9 @@ class Cluster:
             pause_s = min(POLL_S + 2 * (backend.clock.awake_s - polled_s), MAX_POLL_S)
             backend.pass_time(min(self.now_s + pause_s, deadline_s + backend.clock.stalled_s))
 
-    def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: Seconds | None = None) -> T:
+    def wait_until(
+        self, condition: Callable[[], T | None], what: str = "the condition holds", timeout_s: Seconds | None = None
+    ) -> T:
         """Poll `condition`, and return its first truthy value.
 
             cluster.wait_until(lambda: cluster.caught_up("n3"), "n3 has caught up")
