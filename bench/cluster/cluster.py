@@ -957,7 +957,7 @@ class Cluster:
     def wait_under_load(self, seconds: float, writes: int) -> None:
         """Wait for `seconds`, and on a slower system until the background clients have also made `writes` writes.
 
-        If no write succeeds for long enough to prove an outage, the wait ends without an error.
+        Generated tests call this. If no write succeeds for long enough to prove an outage, it ends without an error.
         """
         has_written = self.writes_condition(writes)
         self.wait(seconds)
@@ -969,7 +969,7 @@ class Cluster:
     def wait_past_deadline(self) -> None:
         """Wait until a majority has been healthy for long enough that a further stall counts as an outage.
 
-        Clients must be running to show that outage. Nothing fails if no majority becomes healthy.
+        Generated tests call this while clients run. Nothing fails if no majority becomes healthy.
         """
         proof_s = PROOF_DEADLINES * self.plan.settings.deadline_s
         self.wait(proof_s)

@@ -75,8 +75,6 @@ SUMMARIZED = {
     "linearizable_as",
     "Cluster.watch_files",
     "Cluster.new_write",
-    "Cluster.wait_under_load",
-    "Cluster.wait_past_deadline",
     "Cluster.writes_condition",
     "Cluster.wait_until_deposed",
     "Cluster.read_back",
@@ -108,6 +106,8 @@ EXPLAINED_ELSEWHERE = {
 }
 """For each enum whose members another page explains, that page."""
 FOR_THE_BENCH = {
+    "Cluster.wait_under_load",
+    "Cluster.wait_past_deadline",
     "Link.renamed",
     "Rate.wait_s",
     "Trigger.matches",
