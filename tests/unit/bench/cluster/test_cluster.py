@@ -298,10 +298,9 @@ def test_only_overlapping_requests_of_a_client_get_different_numbers() -> None:
     with SimulatedCluster(plan(3)) as cluster:
         client = cluster.client(cluster.wait_for_leader())
         assert client.put("x", "1").client == client.get("x").client
-        assert isinstance(cluster.backend, SimulatedBackend)
-        cluster.backend.simulator.engine.after(0, client.get, "y")
-        client.put("y", "1")
-        assert len({operation.client for operation in cluster.history}) == 2
+        reads = []
+        cluster.backend.simulator.engine.after(0, lambda _: reads.append(client.get("y")))
+        assert client.put("y", "1").client != reads[0].client
 
 
 def test_each_asyncio_task_records_as_a_client_of_its_own() -> None:
