@@ -36,6 +36,7 @@ MODES = {
     "deaf": "refuses its peers until its next start",
     "evicted": "refuses its clients, and the others drop it from their members",
     "needs_all": "serves only if all nodes respond",
+    "disowns": "applies its clients' writes, and reports that it has refused them",
     "read_only": "refuses all writes",
     "unreadable": "refuses all reads",
     "partly_unreadable": "refuses each read that would return more than the oldest few elements",
@@ -133,6 +134,8 @@ class ToyBackend(ModelBackend):
         try:
             result = function(lists.Replica(self.store, modes), *request.client_arguments())
         except lists.RefusedError:
+            return REFUSED
+        if request.function == "put" and "disowns" in modes:
             return REFUSED
         return request.response_to(result, functions=())
 

@@ -93,22 +93,34 @@ def count_verified(evidence: Evidence) -> tuple[int, int]:
 def unread_keys(evidence: Evidence, nodes: Collection[str], since_s: float) -> Sequence[Request]:
     """Return the final reads still due: of written keys without an up-to-date read on `nodes` since `since_s`.
 
-    Nodes that are known to have converged are read in batches, and from their own copies.
+    Nodes that are known to have converged are read in batches, and from their own copies. A key whose writes were
+    all refused gets only one attempt, because the system may refuse the key itself.
     """
     due_s = {key: max(since_s, at_s) for key, at_s in evidence.derive(_last_acknowledged_s).items()}
+    refused = [key for key in evidence.derive(_refused_keys) if key not in due_s]
+    attempted: set[str] = set()
     read_s: dict[str, float] = {}
     replicas = evidence.derive(Replicas)
     for op in evidence.history:
-        if op.invoked_s >= since_s and op.ok and op.node in nodes and isinstance(op.request, (Get, GetAll)):
+        if op.invoked_s >= since_s and op.node in nodes and isinstance(op.request, (Get, GetAll)):
+            attempted.update(op.request.objects)
+            if not op.ok:
+                continue
             fresh_s = op.invoked_s if op.request.access is Access.LINEARIZABLE_READ else replicas.converged_since(op)
             for key in op.request.objects:
                 read_s[key] = max(read_s.get(key, -math.inf), fresh_s)
     keys = tuple(key for key in due_s if read_s.get(key, -math.inf) < due_s[key])
+    keys += tuple(key for key in refused if key not in attempted)
     last_due_s = max(due_s.values(), default=since_s)
     converged = (record.nodes for record in evidence.records(Converged) if record.since_s >= last_due_s)
     if any(set(nodes) <= set(members) for members in converged):
         return [GetAll(keys[start : start + KEYS_PER_READ]) for start in range(0, len(keys), KEYS_PER_READ)]
     return [Get(key, Freshness.LINEARIZABLE) for key in keys]
+
+
+def _refused_keys(evidence: Evidence) -> Collection[str]:
+    refused = (op for op in evidence.history if isinstance(op.request, WriteRequest) and op.outcome is Outcome.FAILED)
+    return dict.fromkeys(key for op in refused for key in op.request.objects)
 
 
 def _last_acknowledged_s(evidence: Evidence) -> dict[str, float]:
