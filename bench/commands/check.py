@@ -3,6 +3,7 @@
 import gc
 import io
 import os
+import re
 import sys
 from collections.abc import Callable, Iterable
 from dataclasses import replace
@@ -128,6 +129,10 @@ def _check_run(run: StoredRun, system: SystemSpec | None) -> Verdict:
     distinct = distinct_violations(results)
     shown = [found for found in results if not found.is_secondary or found in distinct]
     lines = [*terminal.results(shown), *terminal.advice(shown)]
+    if run.manifest.kind is RunKind.UP:
+        lines = [re.sub(f"^{Verdict.VALID} ", "passed", line) for line in lines]
+        if not distinct:
+            lines += terminal.service_warnings(run.evidence())
     if stored:
         changed = [found for found in stored.all if found not in results]
         lines += [f"originally {found.verdict} {found.check}: {found.reason}" for found in changed]
@@ -142,7 +147,7 @@ def _check_run(run: StoredRun, system: SystemSpec | None) -> Verdict:
         comparison = ", checked for the first time"
         if run.manifest.kind is RunKind.UP:
             interactive.store_case(store.with_results(run, rechecked))
-    print_lines(out, comparison, beside=f"[{VERDICT_COLOURS[verdict]}]{verdict}[/]")
+    print_lines(out, comparison, beside=f"[{VERDICT_COLOURS[verdict]}]{terminal.verdict_text(run, verdict)}[/]")
     return verdict
 
 

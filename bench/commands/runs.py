@@ -133,7 +133,7 @@ def _table(runs: tuple[StoredRun, ...]) -> Table:
 
 def _outcome(run: StoredRun) -> str:
     if verdict := run.manifest.verdict:
-        return f"[{VERDICT_COLOURS[verdict]}]{verdict}[/]"
+        return f"[{VERDICT_COLOURS[verdict]}]{terminal.verdict_text(run, verdict)}[/]"
     state = run.state
     return "[dim]-[/]" if state is RunState.ENDED else f"[dim]{state}[/]"
 

@@ -73,6 +73,7 @@ def recording_commands(cluster: Cluster) -> Iterator[list[Command]]:
 def record_last_state(cluster: Cluster) -> None:
     """Record the current leader and followers on the timeline, as the state that followed the user's last command."""
     cluster.timeline.record(_current_roles(cluster))
+    cluster.backend.poll_views()  # The result names the nodes that do not respond.
 
 
 def with_placeholders(words: Iterable[str], plans: Mapping[str, NodePlan]) -> tuple[str, ...]:

@@ -7,14 +7,17 @@ from pathlib import Path
 from bench import FUZZER, PROGRAM, option_name
 from bench.checkers import views
 from bench.checkers.fault_coverage import REAL_PARTITIONS
+from bench.checkers.followers import followers_serve
 from bench.cluster.recovery.checklist import NEEDS_DIAGNOSIS, ChecklistRow, CheckState, recovery_checks
-from bench.core.analysis.periods import active_faults
+from bench.core.analysis.membership import Membership
+from bench.core.analysis.periods import active_faults, down_periods
 from bench.core.case import Case, Rounds
 from bench.core.evidence import Evidence
+from bench.core.operations import Access, Outcome
 from bench.core.schedule import Schedule
 from bench.core.steps import Spawn, Steps
 from bench.core.text import event_listing
-from bench.core.timeline import ApplicationStopped, RoundEnded, Signalled
+from bench.core.timeline import ApplicationStopped, RoundEnded, Signalled, ViewsPolled
 from bench.core.verdict import (
     CheckResult,
     Remedy,
@@ -48,6 +51,7 @@ REMEDIES = {
     Remedy.BACKEND: "to run on real processes, add {} live",
     Remedy.WORKLOAD: "to check that workload in full, pick it with {}",
 }
+NO_VIOLATION = "no violation found"
 
 
 def explain(run: StoredRun, *, whole: bool = False) -> str:
@@ -201,7 +205,34 @@ def outcome(run: StoredRun) -> str:
         case RunState.ABORTED:
             return "aborted"
         case RunState.ENDED:
-            return str(run.manifest.verdict or "ended, without a verdict")
+            return verdict_text(run, run.manifest.verdict) if run.manifest.verdict else "ended, without a verdict"
+
+
+def verdict_text(run: StoredRun, verdict: Verdict) -> str:
+    """Return the verdict's name. An interactive run has no recovery phase, so it is never called VALID."""
+    return NO_VIOLATION if verdict is Verdict.VALID and run.manifest.kind is RunKind.UP else str(verdict)
+
+
+def service_warnings(evidence: Evidence) -> Iterator[str]:
+    """Yield a line for each member that did not respond to its last poll, or whose last requests have failed."""
+    end_s = evidence.end_s
+    polls = [polled for polled in evidence.records(ViewsPolled) if polled.at_s <= end_s]
+    down = {period.target for period in down_periods(evidence) if period.overlaps(end_s, end_s)}
+    completed = [op for op in evidence.history if op.completed_s <= end_s and op.request.access is not Access.ADMIN]
+    for node in Membership.of(evidence).with_clients:
+        if node in down:
+            yield f"warning: {node} is down"
+            continue
+        if polls and all(view.node != node for view in polls[-1].views):
+            yield f"warning: {node} is not responding"
+        for access, last in {op.request.access: op for op in completed if op.node == node}.items():
+            if last.is_final or last.response.redirect_to:
+                continue
+            later = (op for op in completed if op.request.access is access and op.completed_s > last.completed_s)
+            is_followers_refusal = last.outcome is Outcome.FAILED and any(op.ok for op in later)
+            if not is_followers_refusal or followers_serve(last, evidence, end_s):
+                when = f"{end_s - last.completed_s:.1f} s before the end"
+                yield f"warning: the last {last.request.function} on {node} failed, {when} ({last.reason})"
 
 
 def results(items: Iterable[CheckResult], evidence: Evidence | None = None, system: str = "") -> list[str]:
@@ -352,9 +383,11 @@ def interactive_result(run: StoredRun) -> list[str]:
             f"  {PROGRAM} check {run.id}",
         ]
     if combined(stored.all) is Verdict.VALID:
-        lines = ["VALID   no check found a violation in this run"]
+        lines = [NO_VIOLATION]
     else:
         lines = results(notable(stored.all), system=system_of(run.manifest))
+    if first_violation(stored.all) is None:
+        lines += service_warnings(run.evidence())
     skipped = [found for found in stored.offline if found.verdict is Verdict.SKIPPED]
     worth_a_line = [found for found in skipped if found.check in (REAL_PARTITIONS, views.CHECK)]
     skipped_items = [found for found in stored.online if found.verdict is Verdict.SKIPPED]

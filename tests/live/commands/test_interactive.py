@@ -40,7 +40,7 @@ def test_a_stale_read_is_checked_stored_exported_replayed_and_kept(terminal: Ter
     bench(terminal, f"isolate {old}")
     leader_of_majority(terminal, other_than=old)
     bench(terminal, "put price 12")
-    assert bench(terminal, "check").endswith("VALID so far; the cluster is still running")
+    assert bench(terminal, "check").endswith("no violation found so far; the cluster is still running")
     assert bench(terminal, f"get price --node {old} --consistency consistent") == "10"
 
     assert bench(terminal, "check", 1).count(": stale read: ") == 1
