@@ -867,7 +867,8 @@ class Cluster:
     def wait_until_converged(self, timeout_s: Seconds | None = None) -> None:
         """Wait up to `timeout_s` until all running members follow one leader and have applied its whole log.
 
-        They must also list each other. What the system does not report is not compared.
+        They must also list each other. What the system does not report is not compared: without an applied index in its
+        system config, a follower may still be catching up.
 
         Some systems catch up only with the next write. From half of `timeout_s` on, this therefore writes new keys,
         and it suffices that every member has applied one of those.

@@ -357,6 +357,15 @@ class ShardsFound(Record, frozen=True):
     keys: tuple[str, ...]
 
 
+class ServiceMeasured(Record, frozen=True):
+    """The record of whether the followers among `nodes` served or redirected a kind of request before any fault."""
+
+    function: str
+    access: str
+    nodes: tuple[str, ...]
+    followers_serve: bool
+
+
 class Status(NodeRecord, frozen=True):
     """A node's response to a status request that was sent at `since_s`."""
 

@@ -20,7 +20,7 @@ import msgspec
 from bench.checkers.logs import LogPatterns
 from bench.core.case import NodeSettings, Plan, Settings, changed_fields
 from bench.core.expected import Expected
-from bench.core.operations import Request, Response
+from bench.core.operations import Operation, Request, Response
 from bench.core.status import DEFAULT_KEY, NodeStatus
 from bench.core.workload import Workload
 from bench.systems.direct_traffic import DirectTraffic
@@ -277,6 +277,8 @@ class System(abc.ABC):
         self.definition = definition
         self.traffic = DirectTraffic(marks_actions=marks_actions)
         """The connections that bypass the client links."""
+        self.readiness_operations: list[Operation] = []
+        """The client requests of `form_cluster`, which are not in the history. Their times are `time.monotonic`."""
 
     # Processes
 

@@ -15,6 +15,7 @@ from bench.backends.live.log import ErrorScanner
 from bench.backends.live.statuses import MAX_PAUSE_S, StatusLog
 from bench.backends.simulated.clients import SimulatedClientGroup
 from bench.backends.simulated.engine import Engine
+from bench.cluster.backend.baseline import measure_baseline
 from bench.cluster.backend.injector import Injector, OnError
 from bench.cluster.backend.protocol import (
     Backend,
@@ -34,9 +35,11 @@ from bench.core.status import DEFAULT_KEY, UNKNOWN_ROLE, NodeStatus, to_record
 from bench.core.timeline import BenchStalled, DiskFailed, Exited, Killed, Ready, ShutDown, Started, StartSuppressed
 from bench.core.workload import ClientState, Rate
 from bench.runs import runner
+from bench.systems.config.probes import PROBE_NAME, PROBE_TEXT
 from bench.systems.spec import SystemSpec
 from bench.systems.wire.connection import DecodedConnection
-from bench.workloads.key_value.requests import Put
+from bench.workloads.key_value import PLAIN
+from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.active import ActiveFaults
 from faults.kinds.mechanisms import Disks, Hits, Links, Processes
 from faults.links import CLIENT, UP, Address, Link, LinkState, Mode, peer_links
@@ -114,9 +117,20 @@ class ModelBackend(Backend):
         for node in self.nodes:
             self.processes.start(node)
         self.pass_time(TICK_S)
+        if all(map(self.supports, PLAIN)):
+            self._measure_baseline()
         self.timeline.record(Ready(self.now_s, TICK_S, self.supports("workload")))
         self.statuses()
         find_shards(self)
+
+    def _measure_baseline(self) -> None:
+        def call(node: str, request: Request) -> Response:
+            return self._serve(node, request, self.engine.now) or TIMED_OUT
+
+        requests = (Put(PROBE_NAME, PROBE_TEXT), Get(PROBE_NAME, Freshness.LINEARIZABLE))
+        readiness = [Operation(0, "n1", request, call("n1", request), self.now_s, self.now_s) for request in requests]
+        measure_baseline(self, readiness, call)
+        self.system.nodes["n1"].copy.pop(PROBE_NAME, None)  # The ground truth covers only the history's keys.
 
     def _tick(self) -> None:
         settings = self.plan.settings

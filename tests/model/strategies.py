@@ -14,6 +14,8 @@ SHAPES_OF_BUGS: dict[Bug | None, list[Shape]] = {
     Bug.STALE_READS: STORES,
     Bug.NEEDS_EVERY_NODE: STORES,
     Bug.DEAD_SHARD: [Shape.SHARDED],
+    Bug.STOPS_REPLICATING: [Shape.LEADER, Shape.FORWARDING],
+    Bug.FOLLOWERS_REFUSE: [Shape.FORWARDING],
 }
 """The shapes that can have a bug, if not all can."""
 

@@ -48,6 +48,9 @@ class Bug(StrEnum):
     SEGFAULTS = auto()
     DEAD_SHARD = auto()
     WRONG_VIEW = auto()
+    STOPS_REPLICATING = auto()
+    """The victim names the leader and forwards requests, but counts towards no majority."""
+    FOLLOWERS_REFUSE = auto()
 
 
 class Design(NamedTuple):
@@ -150,7 +153,14 @@ class System:
     @property
     def effects(self) -> set[str]:
         """The wrong behaviour that a client has observed, or could observe at the end."""
-        return self._effects | {f"lost {key}" for key in self._lost}
+        effects = self._effects | {f"lost {key}" for key in self._lost}
+        if self._stuck_followers():
+            effects.add("the cluster tolerates one failure less")
+        return effects
+
+    def _stuck_followers(self) -> set[str]:
+        is_stuck = self._bug is Bug.STOPS_REPLICATING and self._victim != self._shards[0].leader
+        return {self._victim} if self._victim and is_stuck else set()
 
     def _misbehave(self, effect: str, *, is_observable: bool = True) -> None:
         self.has_misbehaved = True
@@ -192,7 +202,7 @@ class System:
         if self._has_majority(shard.leader):
             shard.led_s = self._now_s
             return
-        candidates = [name for name in self.nodes if self._has_majority(name)]
+        candidates = [name for name in self.nodes if self._has_majority(name) and name not in self._stuck_followers()]
         if not candidates or self._now_s - shard.led_s < ELECTION_S:
             return
         old = shard.leader
@@ -257,6 +267,10 @@ class System:
                 self._misbehave(f"{victim} flaps", is_observable=has_views and design.shape is Shape.NO_DATA)
             case Bug.WRONG_VIEW:
                 self._misbehave(f"{victim} has a wrong view", is_observable=bool({"leader", "members"} & design.fields))
+            case Bug.STOPS_REPLICATING:
+                self._misbehave(f"{victim} has stopped replicating", is_observable=False)  # See `effects`.
+            case Bug.FOLLOWERS_REFUSE:
+                self._misbehave("the followers refuse every request")
             case Bug.DEAD_SHARD:
                 self._shards[list(self.nodes).index(victim) % SHARDS].is_dead = True
                 self._misbehave("a shard is dead")
@@ -315,7 +329,8 @@ class System:
         leader = self._leader_of(name, key)
         if leader is None or self.shard_of(key).is_dead:
             raise UnavailableError("no leader")
-        if leader != name and shape is not Shape.FORWARDING:
+        is_refusing = self._bug is Bug.FOLLOWERS_REFUSE and self._victim is not None
+        if leader != name and (shape is not Shape.FORWARDING or is_refusing):
             raise NotLeaderError("not the leader")
 
     def write(self, name: str, key: str, version: Version) -> None:
@@ -327,6 +342,10 @@ class System:
             raise UnavailableError("a replica is missing")
         self._require_service(name, key)
         node = self.nodes[name]
+        if stuck := self._stuck_followers():
+            replicas = [peer for peer in node.peers - stuck if self.nodes[peer].runs]
+            if 2 * len(replicas) <= len(self.nodes):
+                raise UnavailableError("too few replicas")
         is_unreplicated = name in self._old_primaries or len(node.peers) < len(self.nodes)
         if self._design.shape is Shape.ASYNCHRONOUS and is_unreplicated and version.is_from_test:
             self.has_misbehaved = True

@@ -17,6 +17,16 @@ def other_client(client: OtherClient) -> Noise:
 
 
 OUTAGES = {
+    "a follower forwards, but never replicates again": Experiment(
+        Design(Shape.FORWARDING, bug=Bug.STOPS_REPLICATING, fields=LEADER), ISOLATE_N3
+    ),
+    "a follower forwards to an unreported leader, but never replicates again": Experiment(
+        Design(Shape.FORWARDING, bug=Bug.STOPS_REPLICATING), ISOLATE_N3
+    ),
+    "an unreported leader is deposed, and never replicates again": Experiment(
+        Design(Shape.LEADER, bug=Bug.STOPS_REPLICATING), KILL_LEADER
+    ),
+    "no follower ever forwards again": Experiment(Design(Shape.FORWARDING, bug=Bug.FOLLOWERS_REFUSE), KILL_LEADER),
     "a node that has stopped at a disk error never rejoins": Experiment(
         Design(Shape.FORWARDING, bug=Bug.NEVER_REJOINS), (Step(FaultKind.FAIL_FSYNC, "n3", deadlines=0.5),)
     ),

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 from pathlib import Path
 
 import pytest
@@ -85,6 +84,17 @@ def test_refused_reads_do_not_hide_a_lost_write(tmp_path: Path) -> None:
     run = run_register(tmp_path, scenario, keys=TERMS + SHORT_TIMEOUTS)
     assert run.verdict == Verdict.INVALID, explain(run.stored)
     assert run.decisive.objects == ("k9",)
+
+
+def test_a_refused_write_that_took_effect_is_found_although_the_test_never_reads_it(tmp_path: Path) -> None:
+    def scenario(cluster: Cluster) -> None:
+        turn_on(cluster, "n1", "disowns")
+        cluster.client("n1").put("stock", "11")
+        turn_off(cluster, "n1", "disowns")
+
+    run = run_register(tmp_path, scenario)
+    assert run.verdict == Verdict.INVALID, explain(run.stored)
+    assert run.decisive.objects == ("stock",)
 
 
 # CRASH
@@ -179,7 +189,7 @@ def test_a_stuck_follower_is_found_although_only_the_leader_serves(is_stuck: boo
         if is_stuck:
             turn_on(cluster, "n3", "deaf")
 
-    run = run_register(tmp_path, scenario, keys=TERMS + SHORT_TIMEOUTS)
+    run = run_register(tmp_path, scenario, keys=TERMS + SHORT_TIMEOUTS + 'served_by = "leader"')
     if is_stuck:
         assert_outage(run, "only after a restart", STUCK_FOLLOWER)
     else:
@@ -223,7 +233,7 @@ def test_the_history_shows_an_outage_while_a_minority_is_down(
     run = run_register(tmp_path, write_without_n3, mode, SHORT_TIMEOUTS + keys)
     assert run.verdict == ("OUTAGE" if verdict == "OUTAGE" else "VALID"), explain(run.stored)
     assert result_of(run, "healthy_majority_is_available").verdict == verdict, explain(run.stored)
-    assert result_of(run, "service_recovers").verdict is Verdict.VALID
+    assert result_of(run, "service_recovers").verdict is run.verdict
     assert run.coverage.waived.total() == bool(keys)
 
 
@@ -231,9 +241,8 @@ def test_the_history_shows_an_outage_while_a_minority_is_down(
     ("modes", "earlier_reads", "stall"),
     [
         pytest.param({"n3": "unreadable"}, 1, "^n3 did not serve[^;]*$", id="one member is stuck"),
-        pytest.param({"n2": "unreadable", "n3": "unreadable"}, 3, "^n2 and n3 did not serve", id="both are stuck"),
+        pytest.param({"n2": "unreadable", "n3": "unreadable"}, 0, "^n2 and n3 did not serve", id="both are stuck"),
         pytest.param({"n2": "redirects", "n3": "unreadable"}, 0, "^n3 did not serve.*learners", id="maybe a witness"),
-        pytest.param({"n2": "unreadable", "n3": "unreadable"}, 0, "", id="followers refuse by design"),
     ],
 )
 def test_every_member_must_serve_or_redirect(
@@ -244,31 +253,17 @@ def test_every_member_must_serve_or_redirect(
             cluster.client(node).get("x", consistent=True)
         for node, mode in modes.items():
             turn_on(cluster, node, mode)
-        if stall:
-            keys = WORKLOADS["keys"]
-            with pytest.raises(StallError, match=stall):
-                RecoveryAttempt(cluster.backend, keys, new_recovery(cluster.backend, keys), timeout_s=1).run()
-            for node, mode in modes.items():
-                turn_off(cluster, node, mode)
+        keys = WORKLOADS["keys"]
+        with pytest.raises(StallError, match=stall):
+            RecoveryAttempt(cluster.backend, keys, new_recovery(cluster.backend, keys), timeout_s=1).run()
+        for node, mode in modes.items():
+            turn_off(cluster, node, mode)
 
     run = run_register(tmp_path, scenario, keys="")
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
 # VALID
-
-
-def test_a_change_of_the_leader_does_not_show_that_followers_serve(tmp_path: Path) -> None:
-    def scenario(cluster: Cluster) -> None:
-        for key in "abcdefgh":
-            cluster.client("n1").put(key, "1")
-        for node, key in itertools.product(("n2", "n1"), "abcdefgh"):
-            cluster.client(node).get(key, consistent=True)
-        for node in "n2", "n3":
-            turn_on(cluster, node, "unreadable")
-
-    run = run_register(tmp_path, scenario, keys="")
-    assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
 def test_the_correct_register_passes_only_the_checks_that_examined_something(tmp_path: Path) -> None:

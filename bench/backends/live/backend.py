@@ -35,6 +35,7 @@ from bench.backends.live.statuses import StatusLog
 from bench.backends.live.versions import first_versions
 from bench.backends.live.waiting import wait_until
 from bench.backends.live.watchdog import Watchdog
+from bench.cluster.backend.baseline import measure_baseline
 from bench.cluster.backend.injector import Injector, OnError
 from bench.cluster.backend.protocol import Backend, ClientGroup, DeadlineClock, Watch
 from bench.cluster.backend.shards import find_shards
@@ -466,6 +467,21 @@ class LiveBackend(Backend):
     def _form_cluster(self) -> None:
         if not self.state.lifecycle.has_been_ready and not self.supports("bootstrap_faults"):
             await_formed(self, self.system, self.system.form_cluster(), self.processes.plans, self.recording.log)
+            self._measure_baseline()
+
+    def _measure_baseline(self) -> None:
+        def call(node: str, request: Request) -> Response:
+            timeout_s = self.plan.settings.client_timeout_s
+            connection = self.system.connect(self._nodes[node].plan, self.processes.plans, timeout_s)
+            with contextlib.closing(connection):
+                return connection.call(request)
+
+        offset_s = self.now_s - time.monotonic()
+        readiness = [
+            msgspec.structs.replace(op, invoked_s=op.invoked_s + offset_s, completed_s=op.completed_s + offset_s)
+            for op in self.system.readiness_operations
+        ]
+        measure_baseline(self, readiness, call)
 
 
 class LiveCluster(Cluster):

@@ -38,6 +38,8 @@ POLL_S = 0.05
 """The status poll interval. A shorter one would take CPU from the recovering nodes."""
 REJOIN_INTERVAL_S = 1.0
 MAX_READERS = 8
+TIMED_READS = 5
+"""The reads per node that locate an unreported leader. The first opens a connection, and others may be delayed."""
 OPTIONAL_CAPABILITIES = ("leader", "members", "one_leader", "identical_nodes", "pause", *RESTART_OF_ALL)
 """The capabilities on which the recovery checks depend."""
 
@@ -304,23 +306,41 @@ class RecoveryAttempt:
     def _write_on_bare_majority(self, followers: Sequence[str], checklist: RecoveryChecklist) -> None:
         """Test that `followers` replicate: pause other nodes until the quorum needs them, and then write."""
         backend = self._backend
-        leader = checklist.membership.leader
-        assert leader is not None
-        order = list(dict.fromkeys((leader.node, *followers, *leader.voters)))
-        quorum = len(leader.voters) // 2 + 1
+        reported = checklist.membership.leader
+        leader = reported.node if reported else self._fastest_server(checklist)
+        order = list(dict.fromkeys((leader, *followers, *checklist.voters)))
+        quorum = len(checklist.voters) // 2 + 1
+        # If the real leader is paused, the first write may wait for it until after the deadline.
+        min_attempts = 1 if reported else quorum + 1
         with self._processes.faults.applied(order[quorum:], NodeState(paused=True)):
             since_s = backend.now_s
-            for node in itertools.cycle(order[:quorum]):
+            for attempts, node in enumerate(itertools.cycle(order[:quorum]), start=1):
                 is_acknowledged = self._write([node])
-                if is_acknowledged or backend.clock.awake_s >= self._deadline_s:
+                if is_acknowledged or (attempts >= min_attempts and backend.clock.awake_s >= self._deadline_s):
                     break
                 backend.pass_time(backend.now_s + RETRY_RATE.pause_s)
             backend.timeline.record(BareMajority(backend.now_s, since_s, tuple(order[:quorum])))
-        if backend.clock.awake_s >= self._deadline_s:
+        if not is_acknowledged:
             refused = [row for row in self._checklist().service_rows if row.state is CheckState.REFUSED]
             if refused:
                 raise self._stall_at(refused)
         self._deadline_s = backend.deadline_s(self._timeout_s)
+
+    def _fastest_server(self, checklist: RecoveryChecklist) -> str:
+        """Return the node that accepts writes and reads fastest. It probably leads, since forwarding takes time.
+
+        Pausing the leader by mistake fails no correct system, but the election takes time and can repair a follower.
+        """
+        assert self._workload.read is not None
+        latencies_s = dict.fromkeys(checklist.voters, math.inf)
+        for write in checklist.acknowledged_writes():
+            node = write.node
+            for _ in range(TIMED_READS):
+                read = self._backend.call(self._readers[node], node, self._workload.read(write.request.objects[0]))
+                if not read.ok:
+                    break
+                latencies_s[node] = min(latencies_s[node], read.completed_s - read.invoked_s)
+        return min(latencies_s, key=lambda node: latencies_s[node])
 
     # Reads
 

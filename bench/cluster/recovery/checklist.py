@@ -16,8 +16,9 @@ from enum import StrEnum
 from functools import cached_property
 from typing import NamedTuple
 
-from bench.checkers.followers import followers_serve, leaders_between
+from bench.checkers.followers import followers_serve
 from bench.checkers.liveness import healed_s, service_recovers
+from bench.checkers.notes import has_expected_log_line
 from bench.cluster.backend.shards import shard_keys
 from bench.core import timeline
 from bench.core.analysis import views
@@ -25,7 +26,7 @@ from bench.core.analysis.membership import Membership, MemberState
 from bench.core.analysis.periods import awake_between, down_periods
 from bench.core.analysis.views import Disagreement
 from bench.core.evidence import Evidence
-from bench.core.operations import Access, Operation, Request
+from bench.core.operations import Access, Operation, Outcome, Request
 from bench.core.timeline import RecoveryBegan, RecoveryFinished, ViewsPolled
 from bench.core.verdict import CheckResult, Remedy, Verdict
 from bench.core.workload import Workload, each_served
@@ -122,6 +123,8 @@ class RecoveryChecklist:
         serving = (node for node, state in self.membership.items() if state in SERVING_STATES)
         self.servers = [node for node in serving if self._starts[node].has_clients and node not in self._down]
         """The nodes to which the recovery phase sends requests."""
+        leader = self.membership.leader
+        self.voters = leader.voters if leader else tuple(self.membership)
 
     def rows(self) -> list[ChecklistRow]:
         rows = list(self.service_rows)
@@ -133,7 +136,8 @@ class RecoveryChecklist:
         for function in self._began.functions:
             if function not in called:
                 rows.append(ChecklistRow(function, RecoveryCheck.FUNCTION, CheckState.SKIPPED, "no client called it"))
-        return [*rows, *_function_rows(self._evidence, self.membership), *_round_rows(self._evidence)]
+        has_rounds = any(self._evidence.records(timeline.RoundsPlanned))
+        return [*rows, *function_rows(self._evidence, counts_refusals=has_rounds), *_round_rows(self._evidence)]
 
     @cached_property
     def service_rows(self) -> list[ChecklistRow]:
@@ -179,6 +183,10 @@ class RecoveryChecklist:
         """
         own = [op for op in self._writes if op.node == node]
         return not own or (not any(op.ok for op in own) and self._must_serve(own[-1]))
+
+    def acknowledged_writes(self) -> list[Operation]:
+        """Return the last write that each node has acknowledged in this recovery phase."""
+        return list({op.node: op for op in self._writes if op.ok}.values())
 
     # Cluster checks
 
@@ -278,37 +286,47 @@ class RecoveryChecklist:
         for converged in self._evidence.records(timeline.Converged):
             if converged.since_s >= written_s and node in converged.nodes:
                 return CheckState.MET, f"had applied it by {converged.at_s:.4f}"
-        has_acknowledged = any(op.ok for op in own)
-        if has_acknowledged and node in leaders_between(self._evidence, self.since_s, math.inf):
-            return CheckState.MET, "acknowledged it as the leader"
-        if self._needs_bare_majority(node):
-            return self._write_on_bare_majority(node)
-        if has_acknowledged:
-            return CheckState.MET, "acknowledged it"
-        if not self.unread(node):
-            return CheckState.MET, "returned it"
-        return CheckState.SKIPPED, "no write needed it for a majority, and it reports no applied index"
-
-    def _needs_bare_majority(self, node: str) -> bool:
-        """Return whether to test that `node` replicates, by pausing other nodes until the quorum needs it.
-
-        Reads do not always prove replication, because a node may refuse or forward them.
-        """
         leader = self.membership.leader
-        if {"leader", "one_leader", "identical_nodes"}.intersection(self._began.lacks) or leader is None:
-            return False
-        can_pause = node in leader.voters and set(leader.voters) <= set(self.membership.members)
-        if not can_pause or not any(self._evidence.records(timeline.FaultBegan)):
-            return False
-        was_restarted = any(stop.node == node for stop in self._evidence.records(timeline.Stopped))
-        serves = any(op.ok and op.node == node for op in (*self._writes, *self._reads))
-        return not serves or (was_restarted and self._workload.read is not None)
+        if leader and node == leader.node and any(op.ok for op in own):
+            return CheckState.MET, "acknowledged it as the leader"
+        guarantees = self._evidence.guarantees
+        if guarantees.get("served_by") == "own-copy" or guarantees.get("consistency") == "eventual":
+            if self.unread(node):
+                return CheckState.SKIPPED, "its reads decide whether it has the write"
+            return CheckState.MET, "returned it from its own copy"
+        # Any other response proves nothing about this node, which may have forwarded the request.
+        if why := self._why_no_bare_majority(node):
+            return CheckState.SKIPPED, why
+        return self._write_on_bare_majority(node)
+
+    def _why_no_bare_majority(self, node: str) -> str:
+        """Return why the bench cannot test that `node` replicates by pausing others until a quorum needs it, or ""."""
+        lacks = self._began.lacks
+        if not any(self._evidence.records(timeline.FaultBegan)):
+            return "the run had no fault"
+        if self._evidence.guarantees.get("synchronous_replication") == "false":
+            return "no write waits for a replica, and it reports no applied index"
+        is_one_group = "one_leader" not in lacks and "identical_nodes" not in lacks
+        if not (is_one_group and node in self.voters and set(self.voters) <= set(self.membership.members)):
+            return "no known majority needs it, and it reports no applied index"
+        if self.membership.leader is None and self._workload.read is None:
+            return "with this workload, the check needs `leader` in the system config"
+        if self._expects_outage_at_pause():
+            return "a pause of other nodes could cause an outage that `expected` declares"
+        if self._began.is_short:
+            return NEEDS_DIAGNOSIS
+        return NEEDS_PAUSE if "pause" in lacks else ""
+
+    def _expects_outage_at_pause(self) -> bool:
+        """Return whether a node is out by design, or a pause may hit an unreported leader whose loss is an outage."""
+        evidence = self._evidence
+        outages = [entry for entry in evidence.expected if entry.outage]
+        lasting = (entry for entry in outages if entry.log and entry.until == "restart")
+        if any(has_expected_log_line(entry, evidence, self.voters, self.since_s, self.since_s) for entry in lasting):
+            return True
+        return self.membership.leader is None and any(entry.fault in ("", "cut", "kill", "pause") for entry in outages)
 
     def _write_on_bare_majority(self, node: str) -> Result:
-        if self._began.is_short:
-            return CheckState.SKIPPED, NEEDS_DIAGNOSIS
-        if "pause" in self._began.lacks:
-            return CheckState.SKIPPED, NEEDS_PAUSE
         majorities = [record for record in self._evidence.records(timeline.BareMajority) if node in record.nodes]
         tried = [op for op in self._writes for bare in majorities if bare.since_s <= op.invoked_s <= bare.at_s]
         for op in tried:
@@ -316,11 +334,9 @@ class RecoveryChecklist:
                 return CheckState.MET, f"the majority of the write at {op.completed_s:.4f} needed it"
         if not tried:
             return CheckState.INCONCLUSIVE, "was not needed for the majority of a new write"
-        leader = self.membership.leader
-        assert leader is not None
         running = sorted(majorities[-1].nodes)
         failure = f"{listed(running)} acknowledged no write"
-        if paused := sorted(set(leader.voters).difference(running)):
+        if paused := sorted(set(self.voters).difference(running)):
             failure = f"with {listed(paused)} paused by the bench, {failure}"
         detail = f"did not complete a majority: {failure} ({tried[-1].reason})"
         if any(self._evidence.records(timeline.Evicted)):
@@ -396,8 +412,11 @@ def _missing_reads(unread: Sequence[Request], sent: Sequence[Operation]) -> Resu
 # Checks on the whole run
 
 
-def _function_rows(evidence: Evidence, membership: Membership) -> Iterator[ChecklistRow]:
-    """Yield whether each called client function, such as `cas`, ever succeeded. A broken one silently tests nothing."""
+def function_rows(evidence: Evidence, *, counts_refusals: bool) -> Iterator[ChecklistRow]:
+    """Yield whether each called client function, such as `cas`, ever succeeded. A broken one silently tests nothing.
+
+    Without `counts_refusals`, no number of refusals makes a function broken, because a test may expect each of them.
+    """
     calls: dict[str, list[Operation]] = defaultdict(list)
     for op in evidence.history:
         if op.request.access is not Access.ADMIN:
@@ -408,11 +427,12 @@ def _function_rows(evidence: Evidence, membership: Membership) -> Iterator[Check
             yield ChecklistRow(function, RecoveryCheck.FUNCTION, CheckState.MET, f"{successes} of {total}")
         else:
             error = statistics.mode(op.reason for op in ops)
-            state = CheckState.INCONCLUSIVE if _is_broken(ops, evidence) else CheckState.SKIPPED
+            failures = [op for op in ops if counts_refusals or op.outcome is not Outcome.FAILED]
+            state = CheckState.INCONCLUSIVE if failures and _is_broken(failures, evidence) else CheckState.SKIPPED
             yield ChecklistRow(function, RecoveryCheck.FUNCTION, state, f"never succeeded in {total} ({error})")
     digested = {digest.node for digest in evidence.records(timeline.StateDigest)}
     for failure in evidence.records(timeline.DigestFailed):
-        if failure.node in membership.members and failure.node not in digested:
+        if failure.node in Membership.of(evidence).members and failure.node not in digested:
             detail = f"never succeeded on {failure.node} ({failure.reason})"
             yield ChecklistRow("digest", RecoveryCheck.FUNCTION, CheckState.INCONCLUSIVE, detail)
             return

@@ -6,11 +6,12 @@ Without them, a mistake in the system config would look like an outage or a loss
 import contextlib
 import re
 from base64 import b64encode
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Mapping
+from functools import partial
 
 from bench.core.analysis import views
 from bench.core.evidence import Evidence
-from bench.core.operations import Outcome, Response
+from bench.core.operations import Operation, Outcome, Request, Response
 from bench.core.status import NodeStatus, leader_among, view_of
 from bench.core.timeline import ViewsPolled
 from bench.core.workload import Workload
@@ -20,6 +21,7 @@ from bench.systems.config.http import ConfiguredConnection, wrong_path
 from bench.systems.config.node import ConfiguredNode
 from bench.systems.config.schema import GetRequest
 from faults.errors import UserError
+from faults.unpatched import time
 
 PROBE_NAME = "bench-ready"
 """The key that the first write to a new cluster sets to `PROBE_TEXT`."""
@@ -56,30 +58,43 @@ def why_no_connection(node: str, connection: ConfiguredConnection) -> str:
     return ""
 
 
-def why_no_service(definition: Definition, connections: Iterable[ConfiguredConnection], workload: Workload) -> str:
-    """Send test requests to one node after another. Return "" as soon as one serves them, or else all errors."""
+def why_no_service(
+    definition: Definition, connections: Mapping[str, ConfiguredConnection], workload: Workload, sent: list[Operation]
+) -> str:
+    """Send test requests to one node after another, and add them to `sent`.
+
+    Return "" as soon as one node serves them, or else all errors.
+    """
+
+    def call(node: str, request: Request) -> Response:
+        invoked_s = time.monotonic()
+        response = connections[node].call(request)
+        sent.append(Operation(0, node, request, response, invoked_s, time.monotonic()))
+        if workload.write and workload.read:
+            _check_paths(definition, request.function, response, connections[node].last_body)
+        return response
+
     reasons = []
-    for connection in connections:
+    for node, connection in connections.items():
         with contextlib.closing(connection):
-            reason = _why_not_served(definition, connection, workload)
+            reason = _why_not_served(definition, partial(call, node), workload)
         if not reason:
             return ""
         reasons.append(reason)
     return "; ".join(dict.fromkeys(reasons))
 
 
-def _why_not_served(definition: Definition, client: ConfiguredConnection, workload: Workload) -> str:
+def _why_not_served(definition: Definition, call: Callable[[Request], Response], workload: Workload) -> str:
     """Test a node by writing a value and reading it back, or else with reads alone. Return the error or "".
 
     These requests are not in the history, so they must not affect any check.
     """
     if workload.write is None or workload.read is None:
-        return _why_reads_fail(definition, client, workload)
+        return _why_reads_fail(definition, call, workload)
     write = workload.write(PROBE_NAME, PROBE_TEXT)
     read = workload.read(PROBE_NAME)
     for request in (write, read):
-        response = client.call(request)
-        _check_paths(definition, request.function, response, client.last_body)
+        response = call(request)
         if response.outcome is not Outcome.OK:
             return definition.at_action(request.function, response.reason or response.outcome)
     if response.result == PROBE_TEXT:
@@ -88,10 +103,10 @@ def _why_not_served(definition: Definition, client: ConfiguredConnection, worklo
     return definition.at_action(read.function, problem)
 
 
-def _why_reads_fail(definition: Definition, client: ConfiguredConnection, workload: Workload) -> str:
+def _why_reads_fail(definition: Definition, call: Callable[[Request], Response], workload: Workload) -> str:
     """Test a node without writing, by sending the reads that end a run. Return the first error, or ""."""
     for request in workload.unread(Evidence((), {}, ()), (), 0.0):
-        response = client.call(request)
+        response = call(request)
         if response.outcome is not Outcome.OK:
             return definition.at_action(request.function, response.reason or response.outcome)
     return ""

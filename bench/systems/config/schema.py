@@ -50,7 +50,7 @@ SHELL_SCRIPT = re.compile(r"\s*\S*sh +-\w*c ")
 GUARANTEES = {
     "isolation": RUN_LEVELS,
     "delivery": ("at-least-once", "at-most-once", "exactly-once"),
-    "served_by": ("all", "leader"),
+    "served_by": ("all", "leader", "own-copy"),
     "member_lists": ("all", "leader"),
     "consistency": ("linearizable", "linearizable-writes", "eventual"),
     "deletes": ("idempotent", "strict"),
@@ -375,7 +375,8 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
     """How often a queue may deliver a message. Without this key, it may deliver one several times."""
     served_by: str = ""
     """Set this to `"all"` if every member must serve clients, or to `"leader"` if followers may refuse. Without this
-    key, the bench infers it from the run."""
+    key, the bench measures that before the first fault. `"own-copy"` adds to `"all"` that no node forwards a read, so
+    the recovery phase need not pause nodes to test replication."""
     member_lists: str = ""
     """Set this to `"leader"` if only the leader's list of the members counts. Without this key, every member must list
     every other member once the faults are healed."""

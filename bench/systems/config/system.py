@@ -282,7 +282,7 @@ class ConfiguredSystem(System):
             connections = {node: self.connect(self._peers[node], self._peers, timeout_s) for node in members}
             if workloads[0].name == OWN:  # Only connect to each node: any request of the user's could change the state.
                 yield from (partial(probes.why_no_connection, node, connections[node]) for node in members)
-            yield partial(probes.why_no_service, definition, connections.values(), workloads[0])
+            yield partial(probes.why_no_service, definition, connections, workloads[0], self.readiness_operations)
         if "leader" in stages and "leader" in definition.defined_names:
             has_written = bool(workloads) and workloads[0].write is not None
             yield lambda: probes.why_no_leader(definition, self._poll(self._plan.members), self._nodes, has_written)

@@ -9,6 +9,7 @@ from typing import NamedTuple
 from bench.backends.live.backend import LiveCluster
 from bench.backends.live.log import LAST_LINES
 from bench.backends.live.startup import await_formed
+from bench.cluster.recovery.checklist import function_rows, summarize
 from bench.cluster.recovery.phase import RecoveryPhase
 from bench.commands.doctor.checkup.keys import KeyProbe
 from bench.commands.doctor.checkup.results import StepError, StepResult
@@ -372,6 +373,8 @@ class _Steps:
                 "compare the system config with docs/reference/contract.md; if it is right, this is the system's bug"
             )
             raise StepError(problem, advice, evidence, violation=result)
+        if broken := [row for row in function_rows(self._backend.evidence(), counts_refusals=True) if row.is_open]:
+            raise StepError(summarize(broken), "fix the client", self._failed_requests())
         return "every acknowledged write was read back, and all checks pass"
 
     def _failed_requests(self) -> list[str]:

@@ -1,16 +1,17 @@
-"""Whether followers serve is inferred only from times without faults."""
+"""Whether followers serve comes from the system config, or from times without faults."""
 
 import pytest
 
 from bench.checkers.followers import followers_serve
 from bench.core.evidence import Evidence
-from bench.core.operations import Operation, Outcome, Response
-from bench.core.timeline import Killed, RecoveryFinished, Status
+from bench.core.operations import Access, Operation, Outcome, Response
+from bench.core.timeline import Killed, ServiceMeasured, Started
 from bench.workloads.key_value.requests import Get, Put
 from tests.unit.bench.operations import LOST, as_evidence, operation
 
 HEALED_S = 30
-FAULTS = (Killed(5, "n3"), RecoveryFinished(20, 15, None, None), Killed(21, "n3"))
+NODES = ("n1", "n2", "n3")
+FAULTS = (*(Started(0, node) for node in NODES), Killed(5, "n3"))
 REFUSED = Operation(0, "n3", Put("x", "1"), Response(Outcome.FAILED), 31, 32)
 
 
@@ -18,15 +19,24 @@ def write(node: str, at_s: float) -> Operation:
     return Operation(0, node, Put(node, "1"), Response(Outcome.OK), at_s, at_s + 0.1)
 
 
-@pytest.mark.parametrize(("at_s", "counts"), [(2, True), (10, False), (17, True), (25, False), (31, True)])
-def test_a_followers_write_counts_before_the_first_fault_and_in_each_recovery(at_s: float, counts: bool) -> None:
-    evidence = as_evidence([write("n2", at_s)], [Status(1, "n1", 1, "Leader", 1), *FAULTS])
+@pytest.mark.parametrize("measured", [True, False])
+@pytest.mark.parametrize("servers", [["n1"], ["n1", "n2"]])
+def test_the_measurement_decides_whichever_nodes_serve_after_the_faults(measured: bool, servers: list[str]) -> None:
+    record = ServiceMeasured(1, "put", Access.WRITE, NODES, measured)
+    evidence = as_evidence([write(node, 31) for node in servers], [record, *FAULTS])
+
+    assert followers_serve(REFUSED, evidence, HEALED_S) == measured
+
+
+@pytest.mark.parametrize(("at_s", "counts"), [(2, True), (10, False)])
+def test_an_unmeasured_request_counts_if_all_served_it_before_the_first_fault(at_s: float, counts: bool) -> None:
+    evidence = as_evidence([write(node, at_s) for node in NODES], FAULTS)
 
     assert followers_serve(REFUSED, evidence, HEALED_S) == counts
 
 
 @pytest.mark.parametrize(("second_s", "counts"), [(31, True), (35, False)])
-def test_without_a_reported_leader_a_failover_is_not_taken_for_two_servers(second_s: float, counts: bool) -> None:
+def test_without_a_measurement_a_failover_is_not_taken_for_two_servers(second_s: float, counts: bool) -> None:
     evidence = as_evidence([write("n1", 31), write("n2", second_s)], FAULTS)
 
     assert followers_serve(REFUSED, evidence, HEALED_S) == counts

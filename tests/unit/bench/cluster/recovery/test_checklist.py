@@ -87,6 +87,17 @@ def test_a_client_function_that_never_succeeds_is_an_error(evidence: Evidence) -
     assert "cas never succeeded in 3 calls (TypeError)" in result.reason
 
 
+def test_a_test_may_expect_every_call_of_a_function_to_be_refused() -> None:
+    with SimulatedCluster(plan(3, seed=1)) as cluster:
+        cluster.put("lock", "owner")
+        for number in range(20):
+            assert not cluster.client("leader").cas("lock", f"rival {number}", 0).ok
+        cluster.recover()
+        result, *_ = recovery_checks_pass(cluster.backend.evidence())
+
+    assert result.verdict is Verdict.VALID
+
+
 def test_new_responses_extend_the_deadline_and_repeated_ones_do_not() -> None:
     def unread(evidence: Evidence, nodes: Collection[str], since_s: float) -> list[Request]:
         return [Get(f"key-{min(int(2 * evidence.end_s), 10)}")]
