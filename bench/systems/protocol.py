@@ -344,6 +344,9 @@ class System(abc.ABC):
     def connect(self, node: NodePlan, peers: Mapping[str, NodePlan], timeout_s: float) -> Connection:
         """Connect as a client, through the proxy that injects faults. `peers` has all nodes, for join requests."""
 
+    def close(self) -> None:  # noqa: B027
+        """Close the remaining connections, once all nodes have stopped."""
+
     def close_idle_connections(self, node: str) -> None:  # noqa: B027
         """Close idle status connections to `node`. Their heartbeats would look like a client that bypasses a fault."""
 

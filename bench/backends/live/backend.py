@@ -171,6 +171,7 @@ class LiveBackend(Backend):
             plans, routes = lay_out(self.nodes, system.definition, ports, files)
             external_routes = exits.enter_context(self.external.relayed(plans))
             self._create_nodes(plans)
+            exits.callback(system.close)
             servers = self.links.new_servers([*external_routes, *routes])
             exits.enter_context(self.links.opened(servers))
             exited_helpers = exits.enter_context(system.running_helpers(plans[self.nodes[0]]))

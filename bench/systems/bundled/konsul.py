@@ -77,6 +77,9 @@ class KonsulSystem(System):
             initial_members = [peers[member] for member in cluster.members]
         return NodeProcess(node, environment(node, cluster, initial_members), stream)
 
+    def close(self) -> None:
+        self._session = ThreadLocalSession()  # A client closes with its last reference.
+
     # Client requests
 
     def connect(self, node: NodePlan, peers: Mapping[str, NodePlan], timeout_s: float) -> HttpConnection:

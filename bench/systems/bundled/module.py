@@ -95,11 +95,15 @@ def close_write_end(queue: Any) -> None:
 
 
 def drain_log(handler: Any, timeout_s: float) -> bool:
-    """Wait until the handler has drained its queue. Return False on timeout."""
+    """Wait until the handler has drained its queue, and close the queue. Return False on timeout."""
     with written_for(LIBRARY):
         receiver = handler._receive_thread
+        reader = handler.queue._reader
     receiver.join(timeout_s)
-    return not receiver.is_alive()
+    if receiver.is_alive():
+        return False
+    reader.close()
+    return True
 
 
 def run_module(module: str, env: dict[str, str], output: Path, zero_s: float, queue: Any) -> None:

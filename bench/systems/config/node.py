@@ -360,6 +360,7 @@ class ConfiguredNode(ProgramProcess):
 
     def drain_log(self) -> None:
         self.close_idle_connections()
+        self._session = ThreadLocalSession()  # A client closes with its last reference.
         super().drain_log()
         advice = self._definition.config_advice("correct log.files")
         for pattern in self._log_files.unmatched:

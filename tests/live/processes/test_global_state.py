@@ -13,7 +13,7 @@ import pytest
 
 from faults.processes.managed import launch
 from faults.unpatched import reference_counted
-from tests.forked import ROOT
+from tests.forked import ROOT, run_pytest
 
 
 @pytest.mark.usefixtures("toxiproxy")
@@ -25,6 +25,26 @@ def test_neither_the_imports_nor_a_cluster_change_the_global_state(tmp_path: Pat
     env.pop("BENCH_RUNS", None)  # A stored run gets a report.
     result = subprocess.run(argv, cwd=tmp_path, env=env, capture_output=True, text=True, check=False)
     assert "2 passed" in result.stdout, result.stdout + result.stderr
+
+
+@pytest.mark.usefixtures("toxiproxy")
+def test_a_stopped_cluster_needs_no_garbage_collection_to_close_its_files(tmp_path: Path) -> None:
+    tests = """
+import gc, psutil, pytest
+gc.disable()
+counts = []
+
+@pytest.mark.parametrize("number", range(2))
+def test_cluster(cluster_factory, number):
+    counts.append(psutil.Process().num_fds())
+    cluster_factory(1).put("x", "1")
+
+def test_the_second_left_nothing_open():
+    assert psutil.Process().num_fds() == counts[1]
+"""
+    (tmp_path / "test_files.py").write_text(tests)
+    output = run_pytest(tmp_path).stdout
+    assert "3 passed" in output, output
 
 
 def test_a_change_lasts_until_the_last_of_overlapping_blocks_ends() -> None:
