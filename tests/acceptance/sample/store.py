@@ -449,10 +449,10 @@ class Node:
         """Serve, redirect or forward a request. It is a read if `value` is None."""
         request = {"type": "client", "key": key, "value": value}
         with self.lock:
+            if self.bug == "follower_reads" and value is None and not self.is_leader:
+                return self.look_up(key)
             if self.is_leader or not self.leader:
                 return self.on_client(request)
-            if value is None and self.bug == "follower_reads":
-                return self.look_up(key)
             if not self.forwards:
                 return {"status": REDIRECT, "location": f"http://{self.leader['http']}/kv/{key}"}
             leader = self.peers[self.forward_to]
