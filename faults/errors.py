@@ -3,7 +3,6 @@
 import difflib
 import errno
 import re
-import resource
 from collections.abc import Collection
 
 DISK_FULL_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
@@ -58,16 +57,10 @@ def require_utf8(path: object) -> None:
         raise UserError(f"cannot use {shown}: the path is not UTF-8; rename the folder or file, or use another")
 
 
-def out_of_descriptors() -> str:
-    """Return the message for EMFILE."""
-    limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return f"the bench ran out of file descriptors: the limit is {limit}; raise it with ulimit -n"
-
-
 def describe_os_error(error: OSError) -> str | None:
     """Describe an OS error and what to do about it in one line. Return None if it may be a bug in the bench."""
     if error.errno == errno.EMFILE:
-        return out_of_descriptors()
+        return "too many open files; raise the limit with ulimit -n, or use fewer nodes and clients"
     if error.errno in DISK_FULL_ERRNOS:
         return f"{error.strerror}; make room, or set BENCH_RUNS to another folder; earlier runs are intact"
     if isinstance(error, FileNotFoundError) and error.filename is None:

@@ -1,6 +1,7 @@
 """The cluster run of a pytest test, and the conversion of its verdict into the test's outcome."""
 
 import contextlib
+import errno
 import os
 import sys
 import warnings
@@ -13,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Self
 import pytest
 
 from bench import option_prefix
+from bench.backends.live.watchdog import out_of_descriptors
 from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.core.case import PROFILES
 from bench.core.errors import UnsupportedError
@@ -34,7 +36,7 @@ from bench.systems.config.threads import mute_drivers
 from bench.systems.spec import SystemSpec
 from bench.workloads import check_needs
 from faults.arguments import convert
-from faults.errors import UserError, describe_os_error, printable, require_known
+from faults.errors import UserError, printable, require_known
 from faults.install.download import find_server
 from faults.install.go_build import InstallStep
 from faults.processes.syscall_probe import why_unavailable
@@ -61,8 +63,8 @@ def as_test_outcome() -> Iterator[None]:
     except UserError as error:
         raise pytest.fail.Exception(str(error), pytrace=False) from None
     except OSError as error:
-        if problem := describe_os_error(error):
-            raise pytest.fail.Exception(problem, pytrace=False) from None
+        if error.errno == errno.EMFILE:
+            raise pytest.fail.Exception(out_of_descriptors(), pytrace=False) from None
         raise
 
 

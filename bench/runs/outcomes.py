@@ -6,6 +6,7 @@ import traceback
 from dataclasses import replace
 from enum import StrEnum
 
+from bench.backends.live.watchdog import out_of_descriptors
 from bench.cluster.cluster import Cluster
 from bench.cluster.round_engine.runner import NeverServedError
 from bench.core.errors import (
@@ -32,7 +33,6 @@ from bench.core.user_code.tracebacks import (
 from bench.core.verdict import CheckResult, Verdict, cite
 from bench.runs.checking import CRASHED, OUTCOME
 from bench.runs.manifest import Manifest, RunKind
-from faults.errors import out_of_descriptors
 
 MAX_PENDING_SHOWN = 5
 

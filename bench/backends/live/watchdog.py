@@ -2,12 +2,11 @@
 
 import errno
 import os
+import resource
 import shutil
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
-
-from faults.errors import out_of_descriptors
 
 POLL_S = 0.05
 """The interval between checks. The probe also maintains the links, which need that every 50 ms."""
@@ -15,6 +14,12 @@ MIN_FREE_BYTES = 1 << 20
 """With less free space than this a node's next write may fail."""
 
 Probe = Callable[[], Iterable[str]]
+
+
+def out_of_descriptors() -> str:
+    """Return the message for EMFILE."""
+    limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    return f"the bench ran out of file descriptors: the limit is {limit}; raise it with ulimit -n"
 
 
 class Watchdog:
