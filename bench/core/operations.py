@@ -255,6 +255,16 @@ class WriteAttempt(NamedTuple):
     invoked_s: float
 
 
+class _NoValue:
+    """The value of a failed read. It raises nothing, because a test may poll a node until it returns a value."""
+
+    def __bool__(self) -> bool:
+        return False
+
+    def __repr__(self) -> str:
+        return "<no value: the read failed>"
+
+
 class Operation(msgspec.Struct, frozen=True, gc=False):
     """A request and its response. A retried write is one operation, from its first attempt to its final response.
 
@@ -320,7 +330,12 @@ class Operation(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def value(self) -> Any:
-        """The result as JSON, such as the value that a read returned. None if there is none, so test `ok` first."""
+        """The result as JSON, such as the value that a read returned, which is None for an absent key.
+
+        A read that is not `ok` has a placeholder that equals nothing, so ``assert read.value is None`` fails.
+        """
+        if not self.ok and self.request.access in (Access.STALE_READ, Access.LINEARIZABLE_READ):
+            return _NoValue()
         return self.response.result
 
     @property

@@ -179,7 +179,7 @@ def _generator(dequeue: Dequeue, client: int, rng: Random) -> OpGenerator:
             continue
         abandons = dequeue == Take() and rng.random() < ABANDONED_SHARE
         delivery = yield Take("disconnect") if abandons else dequeue
-        if delivery.request == Take() and delivery.value is not None:
+        if delivery.request == Take() and delivery.ok and delivery.value is not None:
             yield Confirm(delivery.value)
 
 

@@ -43,7 +43,7 @@ def as_calls(operations: Iterable[Operation], duplicated: Callable[[Operation], 
 def _as_call(op: Operation) -> Call:
     arguments = op.request.arguments
     value = arguments[0] if len(arguments) == 1 else (arguments or None)
-    response = False if op.outcome is Outcome.FAILED else op.value
+    response = False if op.outcome is Outcome.FAILED else op.response.result
     known = op.outcome is not Outcome.UNKNOWN
     return Call(
         op.client,

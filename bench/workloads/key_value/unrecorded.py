@@ -109,7 +109,7 @@ class _Observations:
     def _is_certain(self, op: Operation, key: str) -> bool:
         """Return whether `op`'s view of the key can be checked, because no write outside the history explains it."""
         last = self._last_due_write(op, key)
-        if isinstance(op.request, Get) and op.value is not None and op.modify_index:
+        if isinstance(op.request, Get) and op.response.result is not None and op.modify_index:
             is_older = last is not None and op.modify_index < (last.modify_index or 0)
             if is_older or (key, op.modify_index) in self._indexes:
                 return True
@@ -118,7 +118,7 @@ class _Observations:
         if isinstance(op.request, WriteRequest):
             was_missing = op.ok and any(item.key == key and item.expected_index == 0 for item in op.request.items)
             return not self._was_written(KeyState(key, since_s, until_s, is_condition=not was_missing))
-        value = op.values.get(key) if isinstance(op.request, GetAll) else op.value
+        value = op.values.get(key) if isinstance(op.request, GetAll) else op.response.result
         return not self._was_written(KeyState(key, since_s, until_s, value, value in self._histories[key].effects))
 
     def _last_due_write(self, op: Operation, key: str) -> Operation | None:

@@ -14,7 +14,7 @@ from bench.cluster.cluster import Cluster
 from bench.cluster.recovery.convergence import has_converged
 from bench.core.case import NodeSettings, Settings
 from bench.core.errors import NoSuchNodeError, ViolationError, WaitTimeoutError
-from bench.core.operations import Transfer
+from bench.core.operations import Operation, Transfer
 from bench.core.status import NodeStatus, leader_among, members_of
 from bench.core.timeline import Killed, Remark, Started, select
 from faults.cuts import between
@@ -298,7 +298,7 @@ def test_only_overlapping_requests_of_a_client_get_different_numbers() -> None:
     with SimulatedCluster(plan(3)) as cluster:
         client = cluster.client(cluster.wait_for_leader())
         assert client.put("x", "1").client == client.get("x").client
-        reads = []
+        reads: list[Operation] = []
         cluster.backend.simulator.engine.after(0, lambda _: reads.append(client.get("y")))
         assert client.put("y", "1").client != reads[0].client
 
@@ -314,3 +314,14 @@ def test_each_asyncio_task_records_as_a_client_of_its_own() -> None:
     with SimulatedCluster(plan(1)) as cluster:
         asyncio.run(write_both())
         assert len({operation.client for operation in cluster.history}) == 2
+
+
+def test_a_failed_read_is_not_taken_for_an_absent_key() -> None:
+    with SimulatedCluster(plan(3)) as cluster:
+        client = cluster.client("leader")
+        assert client.get("price").value is None
+        cluster.kill("leader")
+        value = client.get("price").value
+        assert value is not None
+        assert not value
+        assert value != client.get("price").value
