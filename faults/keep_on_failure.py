@@ -31,14 +31,16 @@ class KeepOnFailure:
         try:
             yield
         except BaseException as error:
-            if error is not self.last_error:
-                self.last_error = error
-                self._keeps_faults = self._on_error(error)
-            if self._keeps_faults:
-                self._thread = threading.get_ident()
-                self._deferred.append((error, end))
-            else:
-                end()
+            try:
+                if error is not self.last_error:
+                    self.last_error = error
+                    self._keeps_faults = self._on_error(error)
+            finally:
+                if self._keeps_faults:
+                    self._thread = threading.get_ident()
+                    self._deferred.append((error, end))
+                else:
+                    end()
             raise
         end()
 

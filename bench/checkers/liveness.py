@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 from bench.checkers.availability import MAX_RETRY_DELAY_S, write_gaps
 from bench.checkers.followers import leaders_between
-from bench.checkers.majorities import ROUND_TRIPS, Majority, majorities, small_latencies
+from bench.checkers.majorities import ROUND_TRIPS, Majority, is_hung, majorities, small_latencies
 from bench.checkers.notes import causes_since_s, recent_faults, with_expected_advice
 from bench.checkers.traces.leaderships import leaderships
 from bench.checkers.waivers import Outage, waive
@@ -68,6 +68,8 @@ WAIT_SHARE = 0.05
 """The fraction of the deadline after which a pending request counts as unserved."""
 STALL_SHARE = 0.2
 """The fraction by which each machine stall extends the deadline, to allow for an election."""
+PROOF_DEADLINES = 1.5
+"""How long the probes need to prove an outage even if they start late, in deadlines."""
 MAX_RESPONSES = 4
 DURATION = re.compile(r" after [\d.]+ s")
 """The part of an error that differs between otherwise equal responses."""
@@ -368,11 +370,6 @@ def recovery_deadline_s(settings: Settings) -> float:
     return 2 * settings.deadline_s
 
 
-def hung_after_s(settings: Settings) -> float:
-    """Return the latency from which a disk or a link counts as down: two fsyncs or messages take the whole deadline."""
-    return settings.deadline_s / 2
-
-
 def is_without_data(evidence: Evidence) -> bool:
     """Return whether the run has no workload, reads or writes, and tests only agreement on members and leader."""
     has_workload = all(ready.has_workload for ready in evidence.records(Ready))
@@ -428,20 +425,12 @@ def _due_s(since_s: float, evidence: Evidence) -> float:
     return due_s
 
 
-def _is_hung(period: Period, settings: Settings) -> bool:
-    if isinstance(period.fault, Toxic):
-        return period.fault.blocks_for(hung_after_s(settings))
-    if isinstance(period.fault, Delay):
-        return (period.fault.latency_ms - period.fault.jitter_ms) / 1000 >= hung_after_s(settings)
-    return isinstance(period.fault, SlowDisk) and period.delay_s >= hung_after_s(settings)
-
-
-def _slowdowns(evidence: Evidence) -> list[Period]:
+def slowdowns(evidence: Evidence) -> list[Period]:
     """Return the periods of the faults under which a correct leader's responses may not reach its clients in time."""
     small = evidence.derive(small_latencies)
     periods = [period for period in backoff_periods(evidence.timeline) if CLIENT in period.nodes]
     for period in cluster_fault_periods(evidence):
-        slows = KINDS[period.kind].slows and not _is_hung(period, evidence.settings)
+        slows = KINDS[period.kind].slows and not is_hung(period, evidence.settings)
         if period not in small and (slows or CLIENT in period.nodes):
             periods.append(period)
     return periods
@@ -449,7 +438,7 @@ def _slowdowns(evidence: Evidence) -> list[Period]:
 
 def _slowed_intervals(majority: Majority, evidence: Evidence) -> Iterator[Interval]:
     """Yield the parts of the majority's interval in which a fault may have delayed responses to clients."""
-    for period in evidence.derive(_slowdowns):
+    for period in evidence.derive(slowdowns):
         since_s = max(period.since_s, majority.since_s)
         until_s = min(period.until_s + period.delay_s, majority.until_s)
         if since_s > until_s:
@@ -470,10 +459,10 @@ def _are_followers(nodes: set[str], since_s: float, until_s: float, evidence: Ev
 
 def _describe_unchecked_periods(evidence: Evidence) -> tuple[str, ...]:
     """Return a line for each slowdown that suspended the liveness check for long enough to hide an outage."""
-    slowdowns = evidence.derive(_slowdowns)
-    due = list(service_periods(evidence)) if slowdowns else []
+    periods = evidence.derive(slowdowns)
+    due = list(service_periods(evidence)) if periods else []
     lines = []
-    for period in slowdowns:
+    for period in periods:
         until_s = min(period.until_s, evidence.end_s)
         overlaps_s = (min(part.until_s, until_s) - max(part.since_s, period.since_s) for part in due)
         lasted_s = until_s - period.since_s - sum(overlap_s for overlap_s in overlaps_s if overlap_s > 0)
@@ -504,10 +493,21 @@ def gaps_between(intervals: Iterable[Interval], since_s: float, until_s: float =
         since_s = max(since_s, ended_s)
 
 
+def waits_before_probes(evidence: Evidence) -> dict[int, float]:
+    """Map each probe's client to the start of the call that it stands in for, such as a `put` that awaits a leader."""
+    return {probed.client: probed.since_s for probed in evidence.records(Probed) if probed.since_s is not None}
+
+
+def _max_pause_s(settings: Settings) -> float:
+    return max(MAX_RETRY_DELAY_S, IDLE_SHARE * settings.deadline_s)
+
+
 def _idle_intervals(evidence: Evidence) -> list[Interval]:
-    max_pause_s = max(MAX_RETRY_DELAY_S, IDLE_SHARE * evidence.settings.deadline_s)
+    max_pause_s = _max_pause_s(evidence.settings)
     stalls = list(evidence.records(BenchStalled))
-    pauses = gaps_between([(op.invoked_s, op.completed_s) for op in evidence.history], -math.inf)
+    waits_s = evidence.derive(waits_before_probes)
+    busy = [(waits_s.get(op.client, op.invoked_s), op.completed_s) for op in evidence.history]
+    pauses = gaps_between(busy, -math.inf)
     return [pause for pause in pauses if awake_between(stalls, *pause) > max_pause_s]
 
 
@@ -531,10 +531,11 @@ def _find_unserved(majority: Majority, kind: Access, shard_key: str, evidence: E
         if attempt.node in with_clients and majority.since_s <= attempt.at_s < majority.until_s
     ]
     attempts.sort(key=lambda attempt: attempt.at_s)
-    # A streak is all such attempts between two successes.
-    for next_success, group in itertools.groupby(attempts, key=lambda attempt: bisect.bisect(served_s, attempt.at_s)):
-        streak = list(group)
-        since_s = streak[0].at_s
+    waits_s = evidence.derive(waits_before_probes)
+    for streak in _streaks(attempts, served_s, evidence):
+        next_success = bisect.bisect(served_s, streak[0].at_s)
+        wanted_s = min(waits_s.get(attempt.operation.client, attempt.at_s) for attempt in streak)
+        since_s = max(wanted_s, majority.since_s, served_s[next_success - 1] if next_success else 0.0)
         if streak[-1].at_s < since_s + deadline_s:
             continue
         due_s = _due_s(since_s, evidence)
@@ -550,6 +551,33 @@ def _find_unserved(majority: Majority, kind: Access, shard_key: str, evidence: E
             yield _outage(interval, f"no {kind.value}s", problem, evidence, cited, has_ended=math.isfinite(ended_s))
         elif overdue:
             yield None
+
+
+def _streaks(attempts: Sequence[_Attempt], served_s: Sequence[float], evidence: Evidence) -> Iterator[list[_Attempt]]:
+    """Split the sorted attempts at each success, and wherever their clients had stopped trying to write.
+
+    No probe follows a write that a follower has refused, so it says nothing about the time until the next one.
+    """
+    for _, group in itertools.groupby(attempts, key=lambda attempt: bisect.bisect(served_s, attempt.at_s)):
+        streak: list[_Attempt] = []
+        for attempt in group:
+            if streak and _has_given_up(streak, attempt.at_s, evidence):
+                yield streak
+                streak = []
+            streak.append(attempt)
+        yield streak
+
+
+def _has_given_up(streak: Sequence[_Attempt], until_s: float, evidence: Evidence) -> bool:
+    """Return whether the streak consists of writes, and all its clients were idle for a while before `until_s`."""
+    last = streak[-1]
+    max_pause_s = _max_pause_s(evidence.settings)
+    if last.operation.request.access is not Access.WRITE or until_s - last.at_s <= max_pause_s:
+        return False
+    clients = {attempt.operation.client for attempt in streak}
+    busy = [(op.invoked_s, op.completed_s) for op in evidence.history if op.client in clients]
+    pauses = gaps_between(busy, last.at_s, until_s)
+    return any(awake_between(evidence.records(BenchStalled), *pause) > max_pause_s for pause in pauses)
 
 
 def _unserved_attempts(operations: Iterable[Operation], long_wait_s: float) -> Iterator[_Attempt]:
@@ -586,7 +614,7 @@ def _outage(
     signature = FailureSignature(kind)
     hang_end_s = -math.inf
     for period in active:
-        if _is_hung(period, evidence.settings) and period.target == _leader_at(period.since_s, evidence):
+        if is_hung(period, evidence.settings) and period.target == _leader_at(period.since_s, evidence):
             rule = "the leader's disk hung"
             signature = FailureSignature(kind, f"while {rule}")
             reason += f", while the disk of the leader {period.target} hung"

@@ -18,9 +18,10 @@ from typing import NamedTuple
 from bench.core.analysis.backoff import backoff_periods
 from bench.core.analysis.membership import Membership
 from bench.core.analysis.periods import DECIMALS, Period, after_awake, disturbances, fault_periods, periods_of
+from bench.core.case import Settings
 from bench.core.evidence import Evidence
 from bench.core.timeline import Exited, FileDamaged, Ready, ShutDown, Started, Status
-from faults.kinds import Delay, FailedFsync, FullDisk, Move, SlowDisk, Target, Toxic
+from faults.kinds import Cut, Delay, FailedFsync, FullDisk, Move, SlowDisk, Target, Toxic
 from faults.links import Link
 
 Nodes = frozenset[str]
@@ -112,6 +113,26 @@ def small_latencies(evidence: Evidence) -> dict[Period, float]:
         if total_s <= limit_s:
             small[period] = total_s
     return small
+
+
+def hung_after_s(settings: Settings) -> float:
+    """Return the latency from which a disk or a link counts as down: two fsyncs or messages take the whole deadline."""
+    return settings.deadline_s / 2
+
+
+def is_hung(period: Period, settings: Settings) -> bool:
+    if isinstance(period.fault, Toxic):
+        return period.fault.blocks_for(hung_after_s(settings))
+    if isinstance(period.fault, Delay):
+        return (period.fault.latency_ms - period.fault.jitter_ms) / 1000 >= hung_after_s(settings)
+    return isinstance(period.fault, SlowDisk) and period.delay_s >= hung_after_s(settings)
+
+
+def unreachable_peers(node: str, active: Iterable[Period], settings: Settings) -> set[str]:
+    """Return the endpoints from which the `active` faults cut the node off, be it by a toxic or a huge latency."""
+    on_links = (period for period in active if isinstance(period.target, Link) and node in period.target)
+    blocked = (period for period in on_links if isinstance(period.fault, Cut) or is_hung(period, settings))
+    return {peer for period in blocked for peer in period.nodes if peer != node}
 
 
 def _is_latency(period: Period) -> bool:

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from bench.checkers.fault_coverage import faults_that_hit
-from bench.checkers.majorities import majorities
+from bench.checkers.majorities import majorities, unreachable_peers
 from bench.checkers.suspects import OLD_READS, cited_operations
 from bench.core.analysis.periods import awake_between, cluster_fault_periods, disturbances
 from bench.core.case import Case
@@ -22,7 +22,7 @@ from bench.core.steps import Heal, Inject, Restart
 from bench.core.timeline import RecoveryBegan, ShardsFound, Started
 from bench.core.verdict import CheckResult, Verdict, signature
 from bench.core.violation import Precondition, Requests, StoredViolation
-from faults.kinds import Cut, FailedFsync, FullDisk, Pause, Stop
+from faults.kinds import FailedFsync, FullDisk, Pause, Stop
 
 LOADS: dict[str, Requests] = {
     "no writes": "write load",
@@ -184,8 +184,7 @@ def _is_isolated(node: str, at_s: float, evidence: Evidence) -> bool:
     if any(period.target == node and period.fault is None for period in active):
         return False
     halted = {period.target for period in active if isinstance(period.fault, Pause | FailedFsync | FullDisk | None)}
-    cuts = (period.nodes for period in active if isinstance(period.fault, Cut) and node in period.nodes)
-    unreachable = {peer for link in cuts for peer in link if peer != node}
+    unreachable = unreachable_peers(node, active, evidence.settings)
     members = {start.node for start in evidence.records(Started)}.difference(evidence.spares)
     return node in halted or 2 * len(members - halted - unreachable) <= len(members)
 

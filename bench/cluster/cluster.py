@@ -15,6 +15,7 @@ from typing import Annotated, Any, Final, Self, TypeVar
 
 import msgspec
 
+from bench.checkers.liveness import PROOF_DEADLINES
 from bench.cluster.backend.injector import Injector
 from bench.cluster.backend.protocol import Backend, ClientGroup, Monitor, Watch
 from bench.cluster.client import Client, PendingRequest, Recorded, recording
@@ -23,8 +24,8 @@ from bench.cluster.process import Process, check_name
 from bench.cluster.recovery.attempt import RecoveryAttempt, new_recovery
 from bench.cluster.recovery.convergence import Convergence, differing_views
 from bench.cluster.recovery.phase import RecoveryPhase
-from bench.cluster.recovery.probes import Probes
-from bench.cluster.recovery.service_probes import PROOF_DEADLINES, healthy_for_s
+from bench.cluster.recovery.probes import Probes, is_cut_off, lacks_leader
+from bench.cluster.recovery.service_probes import RetriedCall, healthy_for_s
 from bench.cluster.restarts import await_restarted
 from bench.core.capabilities import CAPABILITIES
 from bench.core.errors import NoSuchNodeError, WaitTimeoutError
@@ -129,6 +130,7 @@ class Cluster:
         ten_elections_s = 10 * self.plan.settings.node.election_timeout_s
         self.default_timeout_s: Final = default_timeout_s or max(DEFAULT_TIMEOUT_S, ten_elections_s)
         self.background_clients: list[ClientGroup] = []
+        self.retried_calls: list[RetriedCall] = []
         self._exits = contextlib.ExitStack()
         self._processes: dict[str, Process] = {}
         self._client_by_caller: dict[object, int] = {}
@@ -284,6 +286,7 @@ class Cluster:
 
         `only` selects one class of faults. Without `nodes`, a node that was removed from the cluster stays down.
         """
+        self.injector.await_first_hit()
         links = list(self.network.state())
         if nodes is None:
             nodes = [*self.injector.nodes_to_heal(), *self.backend.processes.applications]
@@ -464,7 +467,7 @@ class Cluster:
         no leader, each node is tried. For one attempt on one node, use ``client(node).put``.
         """
         what = f"the cluster acknowledges {key} = {value}"
-        return self._retry_on_leader(lambda client: client.put(key, value), what, among, key).node
+        return self._retry_on_leader(lambda client: client.put(key, value), Access.WRITE, what, among, key).node
 
     def read_newest(self, key: str, among: Sequence[str] | None = None) -> str | None:
         """Read `key` linearizably on the leader, retry until it responds, and return the value, or None if it has none.
@@ -472,14 +475,16 @@ class Cluster:
         `among` is as for `put`.
         """
         what = f"a leader reads {key}"
-        read = self._retry_on_leader(lambda client: client.get(key, consistent=True), what, among, key)
+        read = self._retry_on_leader(
+            lambda client: client.get(key, consistent=True), Access.LINEARIZABLE_READ, what, among, key
+        )
         value: str | None = read.value
         return value
 
     def add_member(self, node: str) -> None:
         """Make the leader add `node`, and retry until it lists the node as a member."""
         node = self.resolve(node)
-        self._retry_on_leader(lambda client: client.join(node), f"{node} has joined")
+        self._retry_on_leader(lambda client: client.join(node), Access.ADMIN, f"{node} has joined")
         self.wait_until(lambda: node in self.members(), f"{node} is a member")  # Some systems promote it later.
 
     def remove_member(self, node: str) -> None:
@@ -507,17 +512,27 @@ class Cluster:
         self.wait_for_leader(among=[to], key=key)
 
     def _retry_on_leader(
-        self, send: Callable[[Client], Operation], what: str, among: Sequence[str] | None = None, key: str = ""
+        self,
+        send: Callable[[Client], Operation],
+        access: Access,
+        what: str,
+        among: Sequence[str] | None = None,
+        key: str = "",
     ) -> Operation:
         """Retry `send` on the current leader until it succeeds or is rejected for good, and return that operation."""
-        any_node = itertools.cycle(self.backend.state.with_clients(self._resolve_among(among, key)))
+        call = RetriedCall(access, self.backend.state.with_clients(self._resolve_among(among, key)), self.now_s)
+        any_node = itertools.cycle(call.nodes)
 
         def attempt() -> list[Operation]:
             node = self.wait_for_leader(among=among, key=key) if self.supports("leader") else next(any_node)
             operation = send(self.client(node))
             return [operation] if operation.is_final else []
 
-        return self.wait_until(attempt, what)[0]
+        self.retried_calls.append(call)
+        try:
+            return self.wait_until(attempt, what)[0]
+        finally:
+            self.retried_calls.remove(call)
 
     def _resolve_among(self, among: Collection[str] | None, key: str = "") -> Sequence[str]:
         if among is None:
@@ -821,8 +836,8 @@ class Cluster:
         With `may_stay`, the wait returns the old leader instead of failing if no other node is elected within
         `timeout_s`. In a sharded system, `key` selects the shard.
 
-        Some systems elect a leader only on demand. If no client has sent anything by half of `timeout_s`, each node
-        gets one write of a new key.
+        Some systems elect a leader only on demand. If the majority has no leader by half of `timeout_s`, and no client
+        has sent anything, its nodes get writes of new keys.
         """
         self.backend.state.require("leader")
         excluded = self._resolve_among(other_than, key) if other_than else ()
@@ -838,7 +853,7 @@ class Cluster:
         elif other_than:
             what += f", other than {listed(excluded)}"
         try:
-            return self._wait_for_election(elected, what, timeout_s)
+            return self._wait_for_election(elected, what, timeout_s, key)
         except WaitTimeoutError as error:
             if may_stay and other_than:
                 waited_s = timeout_s or self.default_timeout_s
@@ -862,7 +877,7 @@ class Cluster:
                 return current.name != leader
             return statuses.get(leader) is not None
 
-        self._wait_for_election(is_deposed, f"{leader} steps down or is replaced", timeout_s)
+        self._wait_for_election(is_deposed, f"{leader} steps down or is replaced", timeout_s, key)
 
     def wait_until_converged(self, timeout_s: Seconds | None = None) -> None:
         """Wait up to `timeout_s` until all running members follow one leader and have applied its whole log.
@@ -876,7 +891,11 @@ class Cluster:
         what = "all running members have applied one log and follow one leader"
         if not self.supports("workload"):
             what = "the views of all running members agree"
-        convergence = Convergence(self.backend, self._late_probes(timeout_s))
+        probes = self._late_probes(timeout_s)
+        running = filter(self.is_running, self.backend.membership().members)
+        if any(is_cut_off(self.backend, node) for node in running):  # No write can help that node.
+            probes.postpone(math.inf)
+        convergence = Convergence(self.backend, probes)
         self.wait_until(lambda: convergence.is_reached() and not differing_views(self.backend), what, timeout_s)
 
     def wait_until_dropped(self, node: str, by: Sequence[str] | None = None, timeout_s: Seconds | None = None) -> None:
@@ -915,15 +934,21 @@ class Cluster:
         probes.postpone(timeout_s * self.plan.settings.wait_factor / 2)
         return probes
 
-    def _wait_for_election(self, condition: Callable[[], T | None], what: str, timeout_s: float | None) -> T:
+    def _wait_for_election(self, condition: Callable[[], T | None], what: str, timeout_s: float | None, key: str) -> T:
         """Wait for `condition`. If clients are idle for half of the timeout, write to prompt an on-demand election."""
         since_s = self.now_s
         probes = self._late_probes(timeout_s)
+        is_probing = False
 
         def poll() -> T | None:
+            nonlocal is_probing
             result = condition()
-            if not result and probes.are_due and not self.history.completed_since(math.nextafter(since_s, math.inf)):
-                probes.send(filter(self.is_running, self.nodes))
+            if not result and probes.are_due and not probes.has_written:
+                probes.postpone()
+                is_idle = is_probing or not self.history.completed_since(math.nextafter(since_s, math.inf))
+                is_probing = is_idle and lacks_leader(self.backend, key)
+                if is_probing:
+                    probes.send(filter(self.is_running, self.nodes))
             return result
 
         return self.wait_until(poll, what, timeout_s)

@@ -116,6 +116,7 @@ class Network:
     def heal(self, links: Collection[Link] | None = None, only: type[Fault] = Fault) -> None:
         """End the faults on `links` (default: all), even those of open blocks. `only` selects one class of them."""
         if links is None:
+            self._injector.await_first_hit()
             links = self.state().keys()
         resolved = [link.renamed(self._injector.resolve) for link in links]
         self._injector.heal(resolved, lambda fault: isinstance(fault, only))

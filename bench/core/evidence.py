@@ -55,6 +55,8 @@ class Evidence:
     """The exits, log lines and outages that are by design."""
     spares: tuple[str, ...] = ()
     """The nodes that were not members at the start."""
+    system_timeout_scale: float = 1.0
+    """The timeout scale of the system config, which the run may override in `settings`."""
 
     def records(self, kind: type[R]) -> Iterator[R]:
         """Yield the timeline's records that are instances of `kind`, a class of `core.timeline`, in order."""

@@ -142,6 +142,8 @@ class FaultEnded(Record, frozen=True):
     targets: tuple[Target, ...]
     hits: Hits | None = None
     """None if the fault does not count its hits."""
+    healing_s: float = 0.0
+    """How long the heal took. Nodes may have served again during that time."""
 
 
 class DiskFailed(NodeRecord, frozen=True):
@@ -581,11 +583,13 @@ class RecoveryBegan(Record, frozen=True):
 
 
 class Probed(NodeRecord, frozen=True):
-    """The record that the bench sent its own write as `client`, to test whether a seemingly stuck cluster serves."""
+    """The record that the bench sent its own request as `client`, to test whether a stalled cluster serves."""
 
     client: int
+    since_s: float | None = None
+    """The start of the test's call that was waiting meanwhile, such as a `Cluster.put`, if any."""
 
-    phrase = "was sent a probe write, because the bench saw no progress"
+    phrase = "was sent a probe, because the bench saw no progress"
 
 
 class BareMajority(Record, frozen=True):

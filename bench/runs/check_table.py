@@ -5,7 +5,17 @@ docs/CONTRIBUTING.md says how to add one.
 
 from collections.abc import Callable, Iterable
 
-from bench.checkers import availability, client_errors, crashes, fault_coverage, liveness, operators, statuses, views
+from bench.checkers import (
+    availability,
+    client_errors,
+    crashes,
+    fault_coverage,
+    liveness,
+    operators,
+    stalls,
+    statuses,
+    views,
+)
 from bench.checkers.traces import leaderships, transitions
 from bench.cluster.recovery import checklist
 from bench.core.evidence import Evidence
@@ -41,6 +51,7 @@ def table(of_workload: Iterable[Check], of_test: Iterable[Check]) -> list[AnyChe
         statuses.statuses_are_consistent,
         liveness.service_recovers,
         liveness.healthy_majority_is_available,
+        stalls.service_resumes_during_faults,
         views.views_converge,
         operators.operator_requests_succeed,
         *of_test,

@@ -16,6 +16,7 @@ from bench.checkers.client_errors import unless_client_error
 from bench.checkers.fault_coverage import faults_hit, some_fault_hit
 from bench.checkers.liveness import healthy_majority_is_available, is_without_data, recovery_deadline_s
 from bench.checkers.notes import with_notes, with_other_anomalies, with_secondary_outage, with_unread_data
+from bench.checkers.stalls import service_resumes_during_faults
 from bench.checkers.unrecorded import unless_explained, with_advice_on_requests, with_note_on_blocks
 from bench.core.analysis.other_clients import UnrecordedWrites
 from bench.core.analysis.periods import fault_periods
@@ -51,6 +52,7 @@ NO_RECOVERY = CheckResult(
 )
 NO_DATA = CheckResult("the checks of data", Verdict.SKIPPED, "the system config has no writes and reads")
 CHECKS_OF_DATA = (healthy_majority_is_available, *OF_WORKLOADS)
+CHECKS_OF_ONE_TEST = (faults_hit, some_fault_hit, enough_operations_succeed, service_resumes_during_faults)
 NEED_RECOVERY = (*WORKLOADS["eventual"].final_checks, no_message_is_lost)
 """The checks whose violation a later read can refute, because the data may only be late."""
 
@@ -124,7 +126,7 @@ class RepeatedChecks:
         own = _of_last_test(evidence, since_s)
 
         def run(check: AnyCheck, whole: Evidence) -> list[CheckResult]:
-            if check in (faults_hit, some_fault_hit, enough_operations_succeed):
+            if check in CHECKS_OF_ONE_TEST:
                 return run_check(check, own, limit)
             if check not in (*OF_WORKLOADS, *TRACE_CHECKS) or check in failed:
                 return run_check(check, whole, limit)

@@ -76,6 +76,8 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     profile: str | None = None
     timeout_scale: float | None = None
     """The timeout scale, if overridden."""
+    system_timeout_scale: float = 1.0
+    """The timeout scale of the system config."""
     workload: str = "keys"
     checks: tuple[str, ...] = ()
     """The names of the offline checks (`bench.runs.checking`)."""

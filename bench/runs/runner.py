@@ -17,10 +17,12 @@ from bench.checkers.client_errors import unless_client_error
 from bench.checkers.fault_coverage import coverage_of
 from bench.checkers.notes import with_notes
 from bench.checkers.preconditions import why_unmet
+from bench.checkers.stalls import failover_s
 from bench.cluster.backend import fail_fast
 from bench.cluster.cluster import Cluster
 from bench.cluster.recovery.checklist import finished_recovery
 from bench.cluster.recovery.phase import RecoveryPhase
+from bench.cluster.recovery.probes import lacks_leader
 from bench.cluster.recovery.service_probes import ServiceProbes
 from bench.core.case import Case, Rounds
 from bench.core.coverage import Coverage
@@ -29,10 +31,12 @@ from bench.core.evidence import Evidence
 from bench.core.text import event_listing
 from bench.core.timeline import (
     DumpReason,
+    FaultBegan,
     Record,
     RecoveryBegan,
     Remark,
     RoundsStopped,
+    ScenarioFailed,
     StacksDumped,
     StopCause,
     select,
@@ -42,6 +46,7 @@ from bench.core.user_code.tracebacks import is_raised_by_user
 from bench.core.verdict import CheckResult, Remedy, Verdict, by_precedence, combined, count_waivers, first_violation
 from bench.runs import checking, store
 from bench.runs.checking import OUTCOME
+from bench.runs.manifest import RunKind
 from bench.runs.outcomes import FAILED_WAIT, NEVER_SERVED, STOPPED, TIME_LIMIT, Phase, classify, timeout_fails_test
 from bench.runs.specs import LIMIT_S, Announce, RunSpec, SearchHooks, Test, prepare_case
 from bench.runs.store import CheckResults, Recording, StoredRun
@@ -57,6 +62,8 @@ if TYPE_CHECKING:
 
 LIMITS_S = {Phase.START: 120.0, Phase.RECOVERY: LIMIT_S, Phase.STOP: 120.0}
 """The time limit of each phase around the test, at a timeout scale of 1."""
+HIT_WAIT_S = 1.0
+"""Longer than the heartbeat interval of most systems."""
 UNFINISHED_RECOVERY = CheckResult(OUTCOME, Verdict.ERROR, "the recovery phase did not finish; please report this bug")
 UNCONFIRMED = CheckResult(
     OUTCOME,
@@ -213,6 +220,8 @@ class Session:
         self._cluster = self._new_cluster()
         self._backend = self._cluster.backend
         self._backend.diagnoses = spec.diagnose and not keeps_faults
+        if spec.manifest.kind is RunKind.TEST:
+            self._cluster.injector.hit_wait_s = HIT_WAIT_S * self._cluster.plan.settings.wait_factor
 
     def _new_cluster(self) -> Cluster:
         spec = self._spec
@@ -278,7 +287,13 @@ class Session:
                 self._backend.deferred_start.begin()
             if self._spec.has_recovery_phase and self._spec.probes_service and self._backend.supports("workload"):
                 workload = self._spec.workload or default_workload(self._backend)
-                self._probes = ServiceProbes(self._backend, workload, self._cluster.background_clients)
+                self._probes = ServiceProbes(
+                    self._backend,
+                    workload,
+                    self._cluster.background_clients,
+                    self._cluster.retried_calls,
+                    self._spec.manifest.system_timeout_scale,
+                )
                 self._running.enter_context(self._backend.repeating(self._probes.poll_s, self._probes.poll))
             if self._keeps_faults:
                 self._backend.stacks.dump(DumpReason.HEALTH)
@@ -383,10 +398,21 @@ class Session:
     def _keeps_faults_after(self, error: BaseException) -> bool:
         """Return whether a fault's `with` block should skip healing when this error leaves the block.
 
-        After a timed-out wait, the bench needs the faults active to test whether the cluster has an outage.
+        That is so only if the run stops. After a timed-out wait, first measure any outage that the heal would hide.
         """
-        is_failed_wait = isinstance(error, WaitTimeoutError) and timeout_fails_test(self._spec.manifest)
-        return self._keeps_faults or is_failed_wait or isinstance(error, FailFastError)
+        if self._keeps_faults or isinstance(error, FailFastError):
+            return True
+        if isinstance(error, WaitTimeoutError) and timeout_fails_test(self._spec.manifest) and self._is_stalled():
+            RecoveryPhase(self._backend, self._cluster.injector, self._spec.workload).probe_majority()
+        return False
+
+    def _is_stalled(self) -> bool:
+        """Return whether the cluster lacks a leader or leaves requests unserved, although a failover should be over."""
+        backend = self._backend
+        fault_s = max((began.at_s for began in select(backend.timeline, FaultBegan)), default=0.0)
+        if backend.now_s - fault_s <= failover_s(backend.plan.settings, self._spec.manifest.system_timeout_scale):
+            return False
+        return bool(self._probes and self._probes.is_probing) or lacks_leader(backend)
 
     # The end
 
@@ -399,9 +425,12 @@ class Session:
         with self._phase(Phase.RECOVERY):
             recovery = RecoveryPhase(backend, self._cluster.injector, self._spec.workload)
             if not recovery.is_done():
-                if outcome.rule == FAILED_WAIT:
+                # Just after a block's heal, a deposed primary could acknowledge a probe, and then lose it.
+                has_healed = any(failed.at_s == outcome.at_s for failed in select(backend.timeline, ScenarioFailed))
+                if outcome.rule == FAILED_WAIT and not has_healed:
                     recovery.probe_majority()
                 elif self._probes and not outcome.verdict.exit_status:
+                    self._cluster.injector.await_first_hit()
                     self._probes.wait_past_deadline()
                 if not backend.diagnoses:  # A certain failure shortens the recovery phase.
                     backend.fail_fast.check()

@@ -13,6 +13,7 @@ from msgspec import Meta
 from bench import PROGRAM
 from bench.backends.live.capabilities import why_unsupported_here
 from bench.checkers.fault_coverage import some_fault_hit
+from bench.checkers.stalls import service_resumes_during_faults
 from bench.cluster.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.cluster.round_engine.modifiers import MODIFIERS
@@ -26,7 +27,7 @@ from bench.core.verdict import Check, CheckResult, Remedy, Verdict, Visibility
 from bench.core.violation import Precondition
 from bench.core.workload import Workload
 from bench.runs import checking
-from bench.runs.check_table import AnyCheck
+from bench.runs.check_table import TRACE_CHECKS, AnyCheck
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.round_files import check_unsupported, known_rounds
 from bench.scenarios.rounds import Round
@@ -163,8 +164,7 @@ def spec_of(
     own_checks = required.checks or ()
     workload = checking.workload_of(own_checks, definition)
     spec = _new_spec(manifest, definition, own_checks, workload)
-    wanted = checking.checks_of_run(own_checks, Visibility.TRACES, workload)
-    dropped = [checking.name_of(check) for check in wanted if check not in spec.checks]
+    dropped = [checking.name_of(check) for check in TRACE_CHECKS if check not in spec.checks]
     skipped = tuple(CheckResult(name, Verdict.SKIPPED, str(definition.why_unsupported("traces"))) for name in dropped)
     spec = replace(spec, start="ready" if required.start else "deferred")
     return replace(spec, needs=required.needs, skipped=skipped, precondition=required.precondition)
@@ -179,6 +179,8 @@ def _new_spec(
     if definition.why_unsupported("traces") is not None:
         visibility = Visibility.BLACK_BOX
     checks = checking.checks_of_run(own_checks, visibility, workload)
+    if manifest.kind is not RunKind.TEST:  # A search ends its faults at any moment, and has rounds that await outages.
+        checks = tuple(check for check in checks if check is not service_resumes_during_faults)
     manifest = msgspec.structs.replace(
         manifest,
         workload=(workload or default_workload(definition)).name,
@@ -188,6 +190,7 @@ def _new_spec(
         has_stack_hooks=hooks_requested() and manifest.system.is_third_party,
         guarantees=dict(definition.guarantees),
         expected=definition.expected,
+        system_timeout_scale=definition.timeout_scale or 1.0,
     )
     limit_s = LIMIT_S * manifest.plan.settings.wait_factor
     return RunSpec(manifest=manifest, checks=checks, workload=workload, limit_s=limit_s)

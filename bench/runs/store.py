@@ -337,7 +337,14 @@ class StoredRun:
         operations = self._parse_lines(HISTORY, parse_history)
         timeline = self._parse_lines(TIMELINE, _timeline)
         return Evidence(
-            operations, traces, timeline, plan.settings, manifest.guarantees, manifest.expected, plan.spares
+            operations,
+            traces,
+            timeline,
+            plan.settings,
+            manifest.guarantees,
+            manifest.expected,
+            plan.spares,
+            manifest.system_timeout_scale,
         )
 
     def log_lines(self) -> Iterator[str]:

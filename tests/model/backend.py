@@ -341,7 +341,7 @@ class _Processes(Processes):
 
 
 class _Links(Links):
-    """Links that fail if they are cut or very slow. Like TCP, a link stays silent for a while after a blackhole."""
+    """Links that fail if they are cut, very slow or have a toxic. Like TCP, they stay silent after a blackhole."""
 
     def __init__(self, nodes: Sequence[str], engine: Engine) -> None:
         self._engine = engine
@@ -376,7 +376,7 @@ class _Links(Links):
     def _works(self, link: Link) -> bool:
         state = self._faults.states[link]
         is_silent = self._engine.now < self._silent_until_s[link]
-        return not (state.cut or is_silent) and state.latency_ms / 1000 < ELECTION_S
+        return not (state.cut or state.toxics or is_silent) and state.latency_ms / 1000 < ELECTION_S
 
     def count_hits(self, links: Sequence[Link], effect: LinkState) -> Callable[[Sequence[Link]], Hits]:
         return lambda some: Hits(len(some), "heartbeat")

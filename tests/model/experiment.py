@@ -184,7 +184,7 @@ def _model_in_plugin(experiment: Experiment, config: pytest.Config, folder: Path
 
 
 def write_config(design: Design, folder: Path) -> Path:
-    lines = ['command = "model {client} {peer}"']
+    lines = ['command = "model {client} {peer}"', design.config_line]
     if design.shape is not Shape.NO_DATA:
         lines += ['put = { path = "/kv/{key}", body = "{value}" }', 'get = { path = "/kv/{key}" }']
     if "leader" in design.fields:

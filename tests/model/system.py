@@ -65,6 +65,9 @@ class Design(NamedTuple):
     hangs: bool = False
     """Whether a request waits for a majority, and is not refused."""
     can_restart: bool = True
+    election_s: float = ELECTION_S
+    config_line: str = ""
+    """A further line of its system config."""
 
     @property
     def reports_live_members(self) -> bool:
@@ -141,7 +144,9 @@ class System:
         self._lost: dict[str, Version] = {}
         """The acknowledged writes that are gone, and whose keys nobody has written since."""
         self._blocked_since_s = math.inf
-        """Since when a healthy majority has kept a write of the test waiting."""
+        """Since when a healthy majority has kept the background clients waiting."""
+        self._hung_writes_s: dict[str, float] = {}
+        """The same for the test's single writes, by node."""
         self._effects: set[str] = set()
         self.is_in_test = True
         """False during the recovery phase, in which a healed cluster has a longer deadline."""
@@ -203,7 +208,7 @@ class System:
             shard.led_s = self._now_s
             return
         candidates = [name for name in self.nodes if self._has_majority(name) and name not in self._stuck_followers()]
-        if not candidates or self._now_s - shard.led_s < ELECTION_S:
+        if not candidates or self._now_s - shard.led_s < self._design.election_s:
             return
         old = shard.leader
         shard.leader = min(candidates, key=lambda name: (name in self._old_primaries, self.nodes[name].is_slow))
@@ -296,9 +301,12 @@ class System:
         return self._bug is Bug.NEEDS_EVERY_NODE and not is_whole
 
     def _measure_outage(self) -> None:
+        self._hung_writes_s = {name: at_s for name, at_s in self._hung_writes_s.items() if self._has_majority(name)}
+        since_s = min([self._blocked_since_s, *self._hung_writes_s.values()])
         if not (self._lacks_a_node() and self._has_healthy_majority()):
             self._blocked_since_s = math.inf
-        elif self._now_s - self._blocked_since_s > LONG_OUTAGE * self._deadline_s:
+            self._hung_writes_s.clear()
+        elif self._now_s - since_s > LONG_OUTAGE * self._deadline_s:
             self._misbehave("a healthy majority served no write")
         elif self.is_under_load:
             self._blocked_since_s = min(self._blocked_since_s, self._now_s)
@@ -306,6 +314,8 @@ class System:
     def note_stall(self) -> None:
         """Allow for the election that a stall of the machine may cause."""
         self._blocked_since_s += self._deadline_s / 5
+        for name in self._hung_writes_s:
+            self._hung_writes_s[name] += self._deadline_s / 5
 
     def _has_healthy_majority(self) -> bool:
         slow = {name for name, node in self.nodes.items() if node.is_slow}
@@ -337,8 +347,10 @@ class System:
         """Store the version through a running node. Raises UnavailableError."""
         if self._lacks_a_node():
             self.has_misbehaved = True
-            if version.is_from_test:
-                self._blocked_since_s = min(self._blocked_since_s, self._now_s)
+            # The test is waiting only for a write that hangs on a node of the majority.
+            is_connected = self.nodes[name].returned_s < version.written_s - TICK_S
+            if version.is_from_test and self._design.hangs and is_connected:
+                self._hung_writes_s.setdefault(name, self._now_s)
             raise UnavailableError("a replica is missing")
         self._require_service(name, key)
         node = self.nodes[name]

@@ -11,6 +11,7 @@ from bench.core.case import Settings
 from bench.core.evidence import Evidence
 from bench.core.timeline import RecoveryBegan, RecoveryFinished, StallOutcome
 from bench.core.verdict import CheckResult, Verdict
+from bench.core.workload import Rate
 from bench.report.brief import early_brief
 from bench.report.terminal import explain
 from bench.runs import checking
@@ -41,10 +42,14 @@ def run_with(scenario: Scenario, folder: Path, keys: str = "", **fields: Any) ->
     return session.run
 
 
+def keep_writing(cluster: Cluster) -> None:
+    cluster.start_clients(clients=1, rate=Rate(0.2))
+
+
 def wedge(cluster: Cluster) -> None:
     for node in cluster.nodes:
         turn_on(cluster, node, "wedged")
-    cluster.client("n1").put("y", "1")
+    keep_writing(cluster)
 
 
 def forget(cluster: Cluster) -> None:
@@ -94,7 +99,7 @@ def test_an_outage_of_reads_and_then_of_writes_is_announced_once(tmp_path: Path)
             turn_on(cluster, node, "wedged")
         cluster.client("n1").call(Get("x", Freshness.LINEARIZABLE))
         cluster.wait(0.8 * DEADLINE_S)
-        cluster.client("n1").put("y", "1")
+        keep_writing(cluster)
 
     names = []
     run_with(scenario, tmp_path, announce=lambda _, __, found: names.append(str(found.signature)))

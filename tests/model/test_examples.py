@@ -31,10 +31,10 @@ OUTAGES = {
         Design(Shape.FORWARDING, bug=Bug.NEVER_REJOINS), (Step(FaultKind.FAIL_FSYNC, "n3", deadlines=0.5),)
     ),
     "a healthy node exits at a disk error just after the outage": Experiment(
-        Design(Shape.LEADERLESS, bug=Bug.NEEDS_EVERY_NODE),
+        Design(Shape.LEADERLESS, bug=Bug.NEEDS_EVERY_NODE, hangs=True),
         (Step(FaultKind.PAUSE, "n1"), Step(FaultKind.FAIL_FSYNC, "n3", deadlines=0.5)),
     ),
-    "the test sends a single write": Experiment(Design(Shape.LEADER, bug=Bug.NEEDS_EVERY_NODE), ISOLATE_N3),
+    "a single write hangs": Experiment(Design(Shape.LEADER, bug=Bug.NEEDS_EVERY_NODE, hangs=True), ISOLATE_N3),
     "the machine stalls in the middle of the outage": Experiment(
         Design(Shape.LEADER, bug=Bug.NEEDS_EVERY_NODE),
         (Step(FaultKind.ISOLATE, "n3", deadlines=1.9),),

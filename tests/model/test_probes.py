@@ -2,7 +2,7 @@
 
 import pytest
 
-from bench.api import Cluster, Rate, Verdict
+from bench.api import Cluster, Rate, Toxic, Verdict
 from bench.core.workload import OpGenerator
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from tests.model.experiment import KEY, Experiment, Noise, RunExperiment
@@ -69,3 +69,43 @@ def test_probes_that_succeed_do_not_hide_that_all_reads_of_the_test_hang(
     result = run(Experiment(design, (), Noise(client_timeout_s=0.5), script=read_without_n3))
 
     assert result.verdict is Verdict.OUTAGE, str(result)
+
+
+@pytest.mark.parametrize("hangs", [False, True])
+@pytest.mark.parametrize("node", ["n2", "n3"], ids=["follower", "isolated"])
+def test_a_write_that_fails_by_design_causes_no_probe(run: RunExperiment, node: str, hangs: bool) -> None:
+    def write_and_rest(cluster: Cluster) -> None:
+        with cluster.network.isolated("n3"):
+            cluster.wait(0.2)
+            assert not cluster.client(node).put(KEY, "refused").ok
+            cluster.wait(3)
+        cluster.wait(1)
+        assert len(cluster.history.writes) == 1
+
+    result = run(Experiment(Design(Shape.LEADER, hangs=hangs), (), script=write_and_rest))
+
+    assert result.verdict is Verdict.VALID, str(result)
+
+
+def test_a_primary_that_a_toxic_cuts_off_gets_no_probe(run: RunExperiment) -> None:
+    def fail_over(cluster: Cluster) -> None:
+        cluster.client("n2").put(KEY, "refused")
+        with cluster.inject(Toxic(sources=("n1",), type="timeout")):
+            cluster.put(KEY, "kept", among=["n2", "n3"])
+
+    result = run(Experiment(Design(Shape.ASYNCHRONOUS, fields=LEADER, election_s=1), (), script=fail_over))
+
+    assert result.verdict is Verdict.VALID, str(result)
+
+
+def test_an_old_refusal_does_not_turn_an_election_into_an_outage(run: RunExperiment) -> None:
+    def script(cluster: Cluster) -> None:
+        cluster.start_clients([reader()], rate=Rate(0.1))
+        cluster.client("n2").put(KEY, "refused")
+        cluster.wait(3)
+        cluster.kill("n1")
+        cluster.put(KEY, "kept")
+
+    result = run(Experiment(Design(Shape.LEADER, election_s=1), (), script=script))
+
+    assert result.verdict is Verdict.VALID, str(result)

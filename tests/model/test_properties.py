@@ -33,7 +33,7 @@ def test_a_correct_system_passes(run: RunExperiment, scale: int) -> None:
 def test_a_bug_fails_the_test_if_it_took_effect(run: RunExperiment, bug: Bug, scale: int) -> None:
     effective: list[Experiment] = []
     shape = Shape.SHARDED if bug is Bug.DEAD_SHARD else Shape.FORWARDING
-    design = Design(shape, bug=bug, fields=frozenset({"leader", "members"}), lists_live_members=True)
+    design = Design(shape, bug=bug, fields=frozenset({"leader", "members"}), lists_live_members=True, hangs=True)
 
     @sample(20, scale)
     @example(Experiment(design, (Step(FaultKind.ISOLATE, "n3"),)))

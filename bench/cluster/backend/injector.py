@@ -16,7 +16,7 @@ from bench.cluster.backend.protocol import Backend, Watch, with_same_role
 from bench.core.analysis.membership import MemberState
 from bench.core.errors import NoSuchNodeError, WaitTimeoutError
 from bench.core.status import members_of
-from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded, ScenarioEnded, ScenarioFailed
+from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded, ScenarioEnded, ScenarioFailed, select
 from faults.disk.file_syscalls import FileSyscall
 from faults.errors import UserError
 from faults.keep_on_failure import KeepOnFailure
@@ -37,9 +37,10 @@ from faults.kinds import (
 )
 from faults.kinds.base import ANY, ROLES, Handle, combined_hits
 from faults.kinds.mechanisms import Hits, Launch
-from faults.links import CLIENT, Link
+from faults.links import CLIENT, Link, peer_links
 from faults.phrases import counted, listed
 
+HIT_POLL_S = 0.01
 MAX_CALLS_SHOWN = 12
 """The maximum number of file syscall patterns in the message of a missed trigger. More would not fit a line."""
 
@@ -76,6 +77,8 @@ class Injector:
         self._unentered: dict[object, str] = {}
         self._numbers = itertools.count()
         self._lock = threading.Lock()
+        self.hit_wait_s = 0.0
+        """The limit of `await_first_hit`. Rounds have none, because their timing matters."""
         self.keep_on_failure = KeepOnFailure(self._note_error)
 
     def _note_error(self, error: BaseException) -> bool:
@@ -154,6 +157,25 @@ class Injector:
         self._unentered[manager] = problem
         return enter()
 
+    def await_first_hit(self) -> None:
+        """If the only fault is on links between nodes, and has met no traffic despite a request, wait for a packet.
+
+        A majority can acknowledge a write before anything is sent to the node that is cut off.
+        """
+        backend = self._backend
+        active = self.active()
+        if not self.hit_wait_s or len(active) != 1:
+            return
+        (injection,) = active
+        if not set(peer_links(backend.nodes)).issuperset(injection.targets):
+            return
+        began = next(began for began in select(backend.timeline, FaultBegan) if began.number == injection.number)
+        if all(op.invoked_s < began.at_s for op in backend.history.completed_since(began.at_s)):
+            return
+        deadline_s = backend.clock.awake_s + self.hit_wait_s
+        while not _has_triggered(injection) and backend.clock.awake_s < deadline_s:
+            backend.pass_time(backend.now_s + HIT_POLL_S)
+
     def check_blocks(self) -> None:
         """Raise UserError if the test called a method such as `Cluster.inject` without a ``with`` statement."""
         if problems := list(self._unentered.values()):
@@ -171,6 +193,7 @@ class Injector:
         injection = self._begin(fault, resolve or self.resolve)
         with self.keep_on_failure.guard_block(lambda: self._end(injection, None)):
             yield injection.targets
+            self.await_first_hit()
             if fault.on and wait_s:
                 with contextlib.suppress(WaitTimeoutError):  # The fault has then missed.
                     self._backend.wait_until(partial(_has_triggered, injection), f"{fault.phrase} {fault.on}", wait_s)
@@ -369,10 +392,12 @@ class Injector:
             self._injections = [other for other in self._injections if other.targets]
         if ending and is_active:
             hits = injection.handle.hits(ending)  # First, so that nothing after the fault counts.
+            since_s = self._backend.now_s
             try:
                 injection.handle.end(ending)
             finally:
-                self._backend.timeline.record(FaultEnded(self._backend.now_s, injection.number, ending, hits))
+                now_s = self._backend.now_s
+                self._backend.timeline.record(FaultEnded(now_s, injection.number, ending, hits, now_s - since_s))
 
     def _require_minority(self, node: str) -> None:
         backend = self._backend

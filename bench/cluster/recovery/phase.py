@@ -21,6 +21,7 @@ from bench.core.timeline import (
     ApplicationStarted,
     DumpReason,
     FaultBegan,
+    Probed,
     RecoveryFinished,
     Remark,
     StacksDumped,
@@ -71,7 +72,11 @@ class RecoveryPhase:
         evidence = backend.evidence()
         is_healthy = any(majority.until_s >= evidence.end_s for majority in majorities(evidence))
         if is_healthy and (nodes := probe_targets(backend, backend.nodes)):
+            first_client = next(backend.client_numbers)
             self._await_write(nodes)
+            writers = {op.client: op.node for op in backend.history if op.client > first_client}
+            for client, node in writers.items():
+                backend.timeline.record(Probed(backend.now_s, node, client))
 
     def run(self, *, precedes_restart: bool = False) -> bool:
         """Run the whole recovery phase, record its result, and return whether the cluster is back in service.

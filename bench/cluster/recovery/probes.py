@@ -9,11 +9,12 @@ import itertools
 import random
 from collections.abc import Callable, Collection, Iterable
 
-from bench.checkers.liveness import hung_after_s
+from bench.checkers.majorities import unreachable_peers
 from bench.cluster.backend.protocol import Backend, ClientGroup
 from bench.cluster.backend.shards import shard_keys
+from bench.core.analysis.periods import fault_periods
 from bench.core.operations import Access, Operation
-from bench.core.status import NodeStatus, leader_among
+from bench.core.status import NodeStatus, elected_leader, leader_among
 from bench.core.timeline import Probed, Status, select
 from bench.core.workload import OpGenerator, Rate, Workload
 
@@ -89,7 +90,7 @@ def probe_targets(backend: Backend, nodes: Iterable[str], key: str = "") -> list
     there would fail a test that avoids such writes.
     """
     running = [node for node in backend.nodes if backend.processes.is_running(node)]
-    targets = [node for node in backend.state.with_clients(nodes) if node in running and not _is_cut_off(backend, node)]
+    targets = [node for node in backend.state.with_clients(nodes) if node in running and not is_cut_off(backend, node)]
     if not targets or not backend.supports("leader"):
         return targets
     statuses = {node: status for node in running if (status := backend.read_status(node, key))}
@@ -109,16 +110,23 @@ def _most_followed(statuses: Collection[NodeStatus]) -> str | None:
     return leader.name if leader and leader is leader_among(reversed(list(statuses))) else None
 
 
-def _is_cut_off(backend: Backend, node: str) -> bool:
-    """Return whether the node's links to at least half of the members are cut, or as slow as a cut."""
-    hung_ms = 1000 * hung_after_s(backend.plan.settings)
-    states = backend.links.faults.states.items()
-    broken = [link for link, state in states if node in link and (state.cut or state.latency_ms >= hung_ms)]
-    if not broken:
+def is_cut_off(backend: Backend, node: str, at_s: float | None = None) -> bool:
+    """Return whether the node's links to at least half of the members are blocked now, or were at `at_s`."""
+    at_s = backend.now_s if at_s is None else at_s
+    active = (period for period in fault_periods(backend.timeline) if period.overlaps(at_s, at_s))
+    unreachable = unreachable_peers(node, active, backend.plan.settings)
+    if not unreachable:
         return False
     members = backend.membership().members
-    unreachable = {peer for link in broken for peer in link if peer != node and peer in members}
-    return 2 * len(unreachable) >= len(members)
+    return 2 * len(unreachable.intersection(members)) >= len(members)
+
+
+def lacks_leader(backend: Backend, key: str = "") -> bool:
+    """Return whether the system reports leaders, and the nodes that run and are not cut off have not elected one."""
+    if not backend.supports("leader"):
+        return False
+    running = filter(backend.processes.is_running, backend.nodes)
+    return elected_leader(backend.read_status(node, key) for node in running if not is_cut_off(backend, node)) is None
 
 
 def single_write(

@@ -154,3 +154,14 @@ def test_a_timeout_that_the_test_expects_leaves_no_fault_and_no_write(tmp_path: 
         assert len(cluster.history.writes) == 1
 
     assert run(scenario, tmp_path).verdict is Verdict.VALID
+
+
+def test_a_cut_around_one_quick_request_meets_a_message(tmp_path: Path) -> None:
+    def scenario(cluster: Cluster) -> None:
+        leader = cluster.put("x", "1")
+        cluster.wait(1)
+        for _ in range(3):
+            with cluster.network.isolated("follower"):
+                cluster.client(leader).get("x")
+
+    assert run(scenario, tmp_path).verdict is Verdict.VALID
