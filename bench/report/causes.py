@@ -20,7 +20,16 @@ from bench.core.analysis.periods import DECIMALS, disturbances, fault_periods
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Operation, Outcome
 from bench.core.text import phrases
-from bench.core.text.events import Event, EventKind, of_black_box, of_divergence, of_faults, of_operators, of_traces
+from bench.core.text.events import (
+    Event,
+    EventKind,
+    of_black_box,
+    of_divergence,
+    of_faults,
+    of_operators,
+    of_probes,
+    of_traces,
+)
 from bench.core.timeline import Exited, Logged, Started
 from bench.core.verdict import CheckResult, Verdict
 from faults.kinds import Pause
@@ -105,6 +114,7 @@ def select_causes(result: CheckResult, evidence: Evidence, events: Iterable[Even
     if result.since_s is not None and all(event.kind is not EventKind.DIVERGED for event in events):
         events = _with_summary(events, evidence, result.since_s, at_s)
     events = [*events, *of_operators(evidence.history, causes_since_s(result, evidence))]
+    events += _probes(result, evidence, at_s)
     violation = _violation_event(result, at_s)
     before = [event for event in events if event.at_s <= violation.at_s]
     if result.verdict is Verdict.CRASH:  # The violation is that exit.
@@ -136,8 +146,15 @@ def black_box_causes(result: CheckResult, evidence: Evidence, at_s: float) -> Ex
     observed = _with_essentials(result, evidence, observed, at_s)
     events += (event for event in observed if event.is_essential or event.at_s >= since_s)
     events += (event for event in of_operators(evidence.history, since_s) if event.at_s <= at_s)
+    events += _probes(result, evidence, at_s)
     events.sort(key=lambda event: event.at_s)
     return Explanation(result, (*_merged(events), _violation_event(result, at_s)))
+
+
+def _probes(result: CheckResult, evidence: Evidence, at_s: float) -> Iterator[Event]:
+    """Yield the bench's probes before a violation. One of any age may have broken the test's own assertion."""
+    since_s = 0.0 if result.verdict is Verdict.FAILED else causes_since_s(result, evidence)
+    return of_probes(evidence, since_s, at_s)
 
 
 def _violation_event(result: CheckResult, at_s: float) -> Event:

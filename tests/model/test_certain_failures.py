@@ -93,6 +93,16 @@ def test_a_failure_is_explained_once_while_its_test_runs(scenario: Scenario, ver
     assert "until the end of the run" not in text
 
 
+def test_the_explanation_of_a_failure_shows_the_probes(tmp_path: Path) -> None:
+    def scenario(cluster: Cluster) -> None:
+        wedge(cluster)
+        cluster.client("n1").get("x", consistent=True)
+
+    texts = []
+    run_with(scenario, tmp_path, announce=lambda *failure: texts.append(early_brief(*failure)))
+    assert "bench saw no progress, and sent" in texts[0]
+
+
 def test_an_outage_of_reads_and_then_of_writes_is_announced_once(tmp_path: Path) -> None:
     def scenario(cluster: Cluster) -> None:
         for node in cluster.nodes:

@@ -312,6 +312,17 @@ def of_operators(history: Iterable[Operation], since_s: float = 0.0) -> Iterator
         refused = op.request if is_refused else None
 
 
+def of_probes(evidence: Evidence, since_s: float, until_s: float) -> Iterator[Event]:
+    """Yield one event for the requests that the bench itself sent in the interval, if there are any."""
+    clients = {probed.client for probed in evidence.records(timeline.Probed)}
+    probes = [op for op in evidence.history if op.client in clients and since_s <= op.invoked_s <= until_s]
+    if probes:
+        first = min(probes, key=lambda op: op.invoked_s)
+        example = first.request.describe_with_sequence()
+        text = f"saw no progress, and sent {counted(len(probes), 'probe')}, such as {example}"
+        yield Event(first.invoked_s, ("bench",), f"{text}: {phrases.outcome_counts(probes)}", EventKind.OPERATOR)
+
+
 def of_black_box(evidence: Evidence) -> Iterator[Event]:
     """Yield the display events that need no node trace: faults, restarts, reported leaders and members, divergence."""
     yield from of_faults(evidence.timeline)
