@@ -190,7 +190,8 @@ class System:
             self._elect(shard)
         for name, node in self.nodes.items():
             self._replicate(name)
-            if self._victim is None and now_s - node.contact_s >= ELECTION_S / 2:
+            is_paused_by_bench = node.is_paused and not self.is_in_test  # The last checks may already be over.
+            if self._victim is None and not is_paused_by_bench and now_s - node.contact_s >= ELECTION_S / 2:
                 self._victim = name
                 self._trigger_bug(name)
         if self.is_in_test:
