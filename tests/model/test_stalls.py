@@ -67,6 +67,7 @@ def test_an_expected_timeout_ends_its_fault_and_writes_nothing(run: RunExperimen
     assert run(Experiment(Design(Shape.LEADER, fields=LEADER), (), script=script)).verdict is Verdict.VALID
 
 
+@pytest.mark.timeout(0)  # Each of its many runs has a limit.
 @pytest.mark.parametrize("scale", [1, pytest.param(LONG, marks=pytest.mark.long)])
 @pytest.mark.parametrize(("bug", "verdict"), [(Bug.NEEDS_EVERY_NODE, Verdict.UNKNOWN), (None, Verdict.VALID)])
 def test_a_stall_until_the_heal_is_unknown(run: RunExperiment, bug: Bug | None, verdict: Verdict, scale: int) -> None:
