@@ -35,7 +35,7 @@ def test_zookeeper_4646(cluster: LiveCluster) -> None:
         cluster.kill(node)
     for node in others:
         cluster.restart(node)
-        cluster.begin(SlowDisk(node, 1000))
+        cluster.begin(SlowDisk(node, 600))  # Below syncLimit, or an expired session could never be replaced.
     cluster.wait_until(lambda: reader.get("x").ok, "the leader serves a read")
     _lose_unsynced_entries(cluster)
     for node in others:
