@@ -13,8 +13,9 @@ from bench.cluster.cluster import Cluster
 from bench.core.operations import AdminRequest, Invoke, Join, Leave, Request, Transfer
 from bench.core.status import elected_leader, have_converged
 from bench.core.steps import Administer, Command, Send
-from bench.core.timeline import UserCommand
+from bench.core.timeline import Probed, UserCommand
 from bench.systems.protocol import NodePlan
+from bench.workloads import default_workload
 
 ADDRESS_OR_PORT = re.compile(r"(?<![\w.])(?:\d+\.\d+\.\d+\.\d+:)?\d+(?![\w.])")
 MAX_EXTERNAL_COMMANDS = 200
@@ -74,6 +75,19 @@ def record_last_state(cluster: Cluster) -> None:
     """Record the current leader and followers on the timeline, as the state that followed the user's last command."""
     cluster.timeline.record(_current_roles(cluster))
     cluster.backend.poll_views()  # The result names the nodes that do not respond.
+    _read_on_each_node(cluster)
+
+
+def _read_on_each_node(cluster: Cluster) -> None:
+    """Measure whether the nodes serve now, if a request has failed or their statuses say nothing about that."""
+    backend = cluster.backend
+    read = default_workload(backend).read if backend.supports("workload") else None
+    if read is None or (backend.supports("leader") and all(op.is_final for op in backend.history)):
+        return
+    for node in filter(cluster.is_running, backend.membership().with_clients):
+        client = next(backend.client_numbers)
+        cluster.timeline.record(Probed(cluster.now_s, node, client))
+        backend.call(client, node, read(f"probe-{client}"))
 
 
 def with_placeholders(words: Iterable[str], plans: Mapping[str, NodePlan]) -> tuple[str, ...]:

@@ -1,5 +1,6 @@
 """A run as plain text: results, timeline and commands to reproduce it."""
 
+import math
 import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
@@ -10,10 +11,10 @@ from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.checkers.followers import followers_serve
 from bench.cluster.recovery.checklist import NEEDS_DIAGNOSIS, ChecklistRow, CheckState, recovery_checks
 from bench.core.analysis.membership import Membership
-from bench.core.analysis.periods import active_faults, down_periods
+from bench.core.analysis.periods import active_faults, down_periods, fault_periods
 from bench.core.case import Case, Rounds
 from bench.core.evidence import Evidence
-from bench.core.operations import Access, Outcome
+from bench.core.operations import Access, Operation, Outcome
 from bench.core.schedule import Schedule
 from bench.core.steps import Spawn, Steps
 from bench.core.text import event_listing
@@ -42,6 +43,8 @@ from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from bench.systems.stacks import hook_files
 from faults.phrases import listed, times
 
+RECENT_S = 1.0
+"""Requests within this time of each other show the cluster in the same state."""
 MAX_TIMELINE_LINES = 60
 """A longer timeline is cut to its first HEAD_LINES lines and its end."""
 HEAD_LINES = 10
@@ -225,14 +228,29 @@ def service_warnings(evidence: Evidence) -> Iterator[str]:
             continue
         if polls and all(view.node != node for view in polls[-1].views):
             yield f"warning: {node} is not responding"
-        for access, last in {op.request.access: op for op in completed if op.node == node}.items():
-            if last.is_final or last.response.redirect_to:
-                continue
-            later = (op for op in completed if op.request.access is access and op.completed_s > last.completed_s)
-            is_followers_refusal = last.outcome is Outcome.FAILED and any(op.ok for op in later)
-            if not is_followers_refusal or followers_serve(last, evidence, end_s):
+        for last in {op.request.access: op for op in completed if op.node == node}.values():
+            if _is_still_failing(last, completed, evidence):
                 when = f"{end_s - last.completed_s:.1f} s before the end"
                 yield f"warning: the last {last.request.function} on {node} failed, {when} ({last.reason})"
+
+
+def _is_still_failing(last: Operation, completed: Sequence[Operation], evidence: Evidence) -> bool:
+    """Return whether a node's last read or write has failed, and no other request shows that to be past or normal."""
+    if last.is_final or last.response.redirect_to:
+        return False
+    latest = {op.node: op for op in completed if op.request.access is last.request.access}.values()
+    served_s = max((op.completed_s for op in latest if op.ok), default=-math.inf)
+    *_, newest = (op for op in completed if op.node == last.node)
+    has_served_since = newest is not last and not _is_still_failing(newest, completed, evidence)
+    if has_served_since:
+        faults = (period for period in fault_periods(evidence.timeline) if period.until_s < newest.invoked_s)
+        if any(period.overlaps(last.invoked_s, last.completed_s) for period in faults):
+            return False
+        if last.completed_s < served_s - RECENT_S:
+            return False
+    is_refusal = last.outcome is Outcome.FAILED and last.completed_s - last.invoked_s < RECENT_S
+    others_serve = served_s > last.invoked_s - RECENT_S
+    return not (is_refusal and others_serve) or followers_serve(last, evidence, evidence.end_s)
 
 
 def results(items: Iterable[CheckResult], evidence: Evidence | None = None, system: str = "") -> list[str]:
