@@ -57,7 +57,6 @@ LIMITS = {
     Effect.DIVERGED_COPY: "A broken copy can hide behind forwarding",
     Effect.REPAIRED: "An election or a restart can repair a node unnoticed",
     Effect.SHORT_OUTAGE: "A short outage looks like an election",
-    Effect.STALE_READ_AT_START: "The requests that wait for the first start are not checked",
     Effect.TERM_LOST: "A lost term can go unseen",
 }
 """The effects that a green run may have, each with its entry in limits.md."""

@@ -12,9 +12,8 @@ from tests.acceptance.sample.store import ABSENT, OK, REFUSED, UNAVAILABLE
 
 Event = dict[str, Any]
 
-SEQUENTIAL_KEYS = {"price", "stock", "key0"}
-"""The keys that the tests use themselves, one request after the other."""
-READINESS_KEY = "bench-ready"
+SEQUENTIAL_KEYS = {"price", "stock", "key0", "bench-ready"}
+"""The keys that the tests and the readiness check use, one request after the other."""
 TRANSIT_S = 0.25
 """The time that a request or a response may spend between the client and the node."""
 OUTAGE_S = 4
@@ -32,7 +31,6 @@ class Effect(Enum):
 
     SHORT_OUTAGE = "a majority briefly served no write"
     CONCURRENT_STALE_READ = "a read missed a write that had only just ended"
-    STALE_READ_AT_START = "a read missed a write during the start"
     DIVERGED_COPY = "a node's own copy was wrong"
     TERM_LOST = "a node restarted without its term"
     REPAIRED = "a node was broken until an election or a restart"
@@ -73,9 +71,7 @@ class Truth:
                 yield Effect.REFUSED_WRITE
             if self._overwritten_s(key, value) >= get["began_s"]:
                 continue
-            if key.startswith(READINESS_KEY):
-                yield Effect.STALE_READ_AT_START
-            elif key in SEQUENTIAL_KEYS or self._overwritten_s(key, value, TRANSIT_S) < self._earliest_send_s(get):
+            if key in SEQUENTIAL_KEYS or self._overwritten_s(key, value, TRANSIT_S) < self._earliest_send_s(get):
                 yield Effect.STALE_READ
             else:
                 yield Effect.CONCURRENT_STALE_READ
