@@ -30,7 +30,7 @@ from bench.core.text.events import (
     of_probes,
     of_traces,
 )
-from bench.core.timeline import Exited, Logged, Started
+from bench.core.timeline import Exited, Logged, Record, ScenarioFailed, Started
 from bench.core.verdict import CheckResult, Verdict
 from faults.kinds import Pause
 from faults.links import CLIENT
@@ -109,7 +109,7 @@ def _failed_starts(evidence: Evidence) -> Iterator[Event]:
 
 def select_causes(result: CheckResult, evidence: Evidence, events: Iterable[Event], at_s: float) -> Explanation:
     """Explain a violation at `at_s` by the faults in the evidence and the nodes' `events`."""
-    events = [*of_faults(evidence.timeline), *events]
+    events = [*of_faults(_before_failure(evidence.timeline, at_s)), *events]
     # Diverged states explain a liveness violation by themselves.
     if result.since_s is not None and all(event.kind is not EventKind.DIVERGED for event in events):
         events = _with_summary(events, evidence, result.since_s, at_s)
@@ -138,9 +138,8 @@ def black_box_causes(result: CheckResult, evidence: Evidence, at_s: float) -> Ex
     ]
     since_s = causes_since_s(result, evidence)
     # The log is shown by itself.
-    timeline = tuple(
-        record for record in without_unrelated_faults(result, evidence).timeline if not isinstance(record, Logged)
-    )
+    related = _before_failure(without_unrelated_faults(result, evidence).timeline, at_s)
+    timeline = tuple(record for record in related if not isinstance(record, Logged))
     observed = [event for event in of_black_box(replace(evidence, timeline=timeline)) if event.at_s <= at_s]
     observed.sort(key=lambda event: event.at_s)
     observed = _with_essentials(result, evidence, observed, at_s)
@@ -149,6 +148,11 @@ def black_box_causes(result: CheckResult, evidence: Evidence, at_s: float) -> Ex
     events += _probes(result, evidence, at_s)
     events.sort(key=lambda event: event.at_s)
     return Explanation(result, (*_merged(events), _violation_event(result, at_s)))
+
+
+def _before_failure(records: Iterable[Record], at_s: float) -> Iterator[Record]:
+    """Yield the records until any exception at `at_s`. In virtual time, its blocks heal at that same instant."""
+    return itertools.takewhile(lambda record: record != ScenarioFailed(at_s), records)
 
 
 def _probes(result: CheckResult, evidence: Evidence, at_s: float) -> Iterator[Event]:

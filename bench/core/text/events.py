@@ -287,9 +287,8 @@ def of_divergence(traces: Mapping[str, Iterable[TraceRecord]], records: Iterable
 
 
 def of_faults(records: Iterable[Record]) -> Iterator[Event]:
-    """Yield the faults on nodes and applications, and the net changes of links, until the scenario ends or fails."""
-    ends = timeline.ScenarioEnded | timeline.ScenarioFailed
-    records = list(itertools.takewhile(lambda record: not isinstance(record, ends), records))
+    """Yield the faults on nodes and applications, and the net changes of links, until the scenario ends."""
+    records = list(itertools.takewhile(lambda record: not isinstance(record, timeline.ScenarioEnded), records))
     yield from (event for event in of_timeline(records) if event.kind is not EventKind.OTHER)
     outside = {CLIENT, *(start.node for start in select(records, timeline.ApplicationStarted))}
     active: dict[Link, dict[int, type[LinkFault]]] = defaultdict(dict)

@@ -195,9 +195,9 @@ def test_restart_reports_lost_term() -> None:
     )
 
 
-def test_node_exit_is_shown_and_scenario_error_ends_events() -> None:
-    timeline = Exited(1.0, "n1", 1), ScenarioFailed(2.0), Killed(3.0, "n2")
-    assert list(map(str, of_faults(timeline))) == ["n1 exited with status 1"]
+def test_faults_are_shown_after_a_caught_exception_but_not_after_the_failure() -> None:
+    timeline = Exited(1.0, "n1", 1), ScenarioFailed(2.0), Killed(3.0, "n2"), ScenarioFailed(9.0), Killed(9.0, "n3")
+    assert lines_of(violation(nodes=NODES), *timeline) == ["n1 exited with status 1", "n2 was killed"]
 
 
 def test_doubly_cut_link_recovers_when_both_cuts_heal() -> None:
