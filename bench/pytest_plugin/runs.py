@@ -26,7 +26,7 @@ from bench.pytest_plugin.time_limits import TIME_LIMITS
 from bench.report.brief import early_brief
 from bench.report.terminal import reason_and_advice
 from bench.runs import store
-from bench.runs.checking import CRASHED, OUTCOME
+from bench.runs.checking import CHECKS_OF_ONE_TEST, CRASHED, OUTCOME
 from bench.runs.manifest import RunKind
 from bench.runs.runner import Run, open_run
 from bench.runs.specs import Announce, Requirements, RunSpec, spec_of
@@ -169,9 +169,12 @@ class ClusterRun:
             report_or_discard(self._config, run, is_cited=bool(self._reported))
             if not had_ended:
                 exit_if_terminated(self._keep_cluster, run)
-            new = [result for result in run.results if _identity(result) not in self._reported]
+            new = [result for result in run.results if self._is_new_at_stop(result)]
             if any(result.verdict.exit_status for result in new):
                 report(item, replace(run, results=tuple(new)), run.stored.evidence, may_fail=True)
+
+    def _is_new_at_stop(self, result: CheckResult) -> bool:
+        return _identity(result) not in self._reported
 
     def before_test(self, item: pytest.Item) -> None:
         """Skip the test if the cluster lacks a capability that its marker needs."""
@@ -260,6 +263,11 @@ class SharedClusterRun(ClusterRun):
 
     def _skips_inconclusive(self, item: pytest.Item) -> bool:
         return bool(self._marker_of(item).get("skip_inconclusive"))
+
+    def _is_new_at_stop(self, result: CheckResult) -> bool:
+        """Leave out the warnings about single tests, or the module's last test would get those of a skipped one."""
+        is_about_one_test = any(result.check == check.__name__ for check in CHECKS_OF_ONE_TEST)
+        return super()._is_new_at_stop(result) and (result.verdict.is_failure or not is_about_one_test)
 
     def _marker_of(self, item: pytest.Item) -> dict[str, Any]:
         """Return the test's `cluster` marker arguments. Raises UserError if they conflict with the shared cluster."""

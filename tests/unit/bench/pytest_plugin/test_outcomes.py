@@ -143,3 +143,12 @@ def test_a_wrong_marker_on_a_running_cluster_is_not_called_a_bug_of_the_bench(py
     result.assert_outcomes(errors=1)
     result.stdout.fnmatch_lines(["shared_cluster cannot apply nodes *"])
     result.stdout.no_fnmatch_line("*please report this bug*")
+
+
+def test_the_idle_fault_of_a_skipped_test_causes_no_warning_in_another(pytester: pytest.Pytester) -> None:
+    tests = """
+def test_skips(shared_cluster):
+    with shared_cluster.network.isolated("n1"): pytest.skip()
+def test_passes(shared_cluster): pass
+"""
+    assert run(pytester, tests).parseoutcomes() == {"passed": 1, "skipped": 1}
