@@ -32,6 +32,7 @@ from bench.core.evidence import Evidence
 from bench.core.expected import Expected
 from bench.core.operations import Access, Operation
 from bench.core.timeline import (
+    BareMajority,
     BenchStalled,
     FaultEnded,
     Probed,
@@ -71,6 +72,7 @@ STALL_SHARE = 0.2
 PROOF_DEADLINES = 1.5
 """How long the probes need to prove an outage even if they start late, in deadlines."""
 MAX_RESPONSES = 4
+NEEDS_PAUSED_NODE = 'if writes need the paused nodes by design, add to the system config: unsupported = ["pause"]'
 DURATION = re.compile(r" after [\d.]+ s")
 """The part of an error that differs between otherwise equal responses."""
 LIMIT_MARGIN = 1.2
@@ -316,12 +318,22 @@ def _likely_causes(outage: Outage, evidence: Evidence) -> list[Period]:
     return sorted((period for period in of_all_nodes if period.kind not in NOT_LIVE), key=unlikeliness)
 
 
+def _has_failed_on_bare_majority(outage: Outage, evidence: Evidence) -> bool:
+    """Return whether the recovery phase paused nodes before the outage's deadline, and then no write succeeded."""
+    written_s = [op.invoked_s for op in evidence.history if op.ok and op.request.access is Access.WRITE]
+    pauses = (bare for bare in evidence.records(BareMajority) if outage.since_s <= bare.since_s <= outage.due_s)
+    return any(not any(bare.since_s <= at_s < bare.at_s for at_s in written_s) for bare in pauses)
+
+
 def _with_responses_and_advice(outage: Outage, evidence: Evidence) -> CheckResult:
     """Return the outage's result with the nodes' responses and, where safe, how to tolerate it in the system config."""
     causes = _likely_causes(outage, evidence)
     details = (*outage.result.details, *_responses(outage, evidence))
     result = replace(outage.result, details=details)
     ended_s = outage.since_s + outage.lasted_s
+    is_undecided = evidence.guarantees.get("by_design") != "nothing-else"
+    if math.isinf(ended_s) and is_undecided and _has_failed_on_bare_majority(outage, evidence):
+        return replace(result, advice=(*result.advice, NEEDS_PAUSED_NODE))
     if math.isinf(ended_s) or _needed_restart(outage.since_s, ended_s, evidence):
         return result  # An entry for an outage without an end would hide real bugs.
     if healed := [cause for cause in causes if outage.due_s <= cause.until_s <= ended_s]:

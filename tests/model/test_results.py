@@ -207,6 +207,16 @@ def test_a_restarted_follower_that_serves_but_no_longer_replicates_is_an_outage(
     assert_outage(run, "only after a restart", STUCK_FOLLOWER)
 
 
+def test_a_store_that_needs_every_node_passes_with_the_advised_key(tmp_path: Path) -> None:
+    def scenario(cluster: Cluster) -> None:
+        cluster.restart("n3")
+
+    key = 'unsupported = ["pause"]'
+    run = run_register(tmp_path, scenario, "needs_all", TERMS + SHORT_TIMEOUTS)
+    assert run.decisive.advice[-1].endswith(key)
+    assert run_register(tmp_path, scenario, "needs_all", TERMS + SHORT_TIMEOUTS + key).verdict is Verdict.VALID
+
+
 def test_followers_that_served_must_serve_again_even_after_the_last_recovery(tmp_path: Path) -> None:
     def scenario(cluster: Cluster) -> None:
         cluster.recover()
