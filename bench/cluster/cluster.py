@@ -460,23 +460,26 @@ class Cluster:
 
     # Requests that are retried until a leader serves them
 
-    def put(self, key: str, value: str, among: Sequence[str] | None = None) -> str:
+    def put(self, key: str, value: str, among: Sequence[str] | None = None, timeout_s: Seconds | None = None) -> str:
         """Set `key` to `value` on the leader, retry until it acknowledges, and return the leader's name.
 
         `among` names the nodes from which the leader must come, such as one side of a partition. If the system reports
-        no leader, each node is tried. For one attempt on one node, use ``client(node).put``.
+        no leader, each node is tried. For one attempt on one node, use ``client(node).put``. No attempt begins after
+        `timeout_s`, but the last one may wait that long for a leader, and then for its response.
         """
         what = f"the cluster acknowledges {key} = {value}"
-        return self._retry_on_leader(lambda client: client.put(key, value), Access.WRITE, what, among, key).node
+        return self._retry_on_leader(
+            lambda client: client.put(key, value), Access.WRITE, what, among, key, timeout_s
+        ).node
 
-    def read_newest(self, key: str, among: Sequence[str] | None = None) -> str | None:
+    def read_newest(self, key: str, among: Sequence[str] | None = None, timeout_s: Seconds | None = None) -> str | None:
         """Read `key` linearizably on the leader, retry until it responds, and return the value, or None if it has none.
 
-        `among` is as for `put`.
+        `among` and `timeout_s` are as for `put`.
         """
         what = f"a leader reads {key}"
         read = self._retry_on_leader(
-            lambda client: client.get(key, consistent=True), Access.LINEARIZABLE_READ, what, among, key
+            lambda client: client.get(key, consistent=True), Access.LINEARIZABLE_READ, what, among, key, timeout_s
         )
         value: str | None = read.value
         return value
@@ -518,19 +521,23 @@ class Cluster:
         what: str,
         among: Sequence[str] | None = None,
         key: str = "",
+        timeout_s: float | None = None,
     ) -> Operation:
         """Retry `send` on the current leader until it succeeds or is rejected for good, and return that operation."""
         call = RetriedCall(access, self.backend.state.with_clients(self._resolve_among(among, key)), self.now_s)
         any_node = itertools.cycle(call.nodes)
 
         def attempt() -> list[Operation]:
-            node = self.wait_for_leader(among=among, key=key) if self.supports("leader") else next(any_node)
+            if self.supports("leader"):
+                node = self.wait_for_leader(among=among, key=key, timeout_s=timeout_s)
+            else:
+                node = next(any_node)
             operation = send(self.client(node))
             return [operation] if operation.is_final else []
 
         self.retried_calls.append(call)
         try:
-            return self.wait_until(attempt, what)[0]
+            return self.wait_until(attempt, what, timeout_s)[0]
         finally:
             self.retried_calls.remove(call)
 

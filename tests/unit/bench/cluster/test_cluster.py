@@ -325,3 +325,14 @@ def test_a_failed_read_is_not_taken_for_an_absent_key() -> None:
         assert value is not None
         assert not value
         assert value != client.get("price").value
+
+
+def test_retried_requests_give_up_after_their_timeout() -> None:
+    with SimulatedCluster(plan(3)) as cluster:
+        cluster.kill(["n1", "n2"])
+        since_s = cluster.now_s
+        with pytest.raises(WaitTimeoutError):
+            cluster.put("x", "1", timeout_s=1)
+        with pytest.raises(WaitTimeoutError):
+            cluster.read_newest("x", timeout_s=1)
+        assert cluster.now_s - since_s < cluster.default_timeout_s
