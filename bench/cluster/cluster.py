@@ -941,6 +941,10 @@ class Cluster:
         probes.postpone(timeout_s * self.plan.settings.wait_factor / 2)
         return probes
 
+    def _is_majority_running(self) -> bool:
+        members = self.backend.membership().members
+        return 2 * sum(map(self.is_running, members)) > len(members)
+
     def _wait_for_election(self, condition: Callable[[], T | None], what: str, timeout_s: float | None, key: str) -> T:
         """Wait for `condition`. If clients are idle for half of the timeout, write to prompt an on-demand election."""
         since_s = self.now_s
@@ -953,7 +957,7 @@ class Cluster:
             if not result and probes.are_due and not probes.has_written:
                 probes.postpone()
                 is_idle = is_probing or not self.history.completed_since(math.nextafter(since_s, math.inf))
-                is_probing = is_idle and lacks_leader(self.backend, key)
+                is_probing = is_idle and self._is_majority_running() and lacks_leader(self.backend, key)
                 if is_probing:
                     probes.send(filter(self.is_running, self.nodes))
             return result

@@ -336,3 +336,11 @@ def test_retried_requests_give_up_after_their_timeout() -> None:
         with pytest.raises(WaitTimeoutError):
             cluster.read_newest("x", timeout_s=1)
         assert cluster.now_s - since_s < cluster.default_timeout_s
+
+
+def test_a_wait_for_a_leader_writes_nothing_while_the_majority_is_down() -> None:
+    with SimulatedCluster(plan(3)) as cluster:
+        cluster.kill(["n1", "n2"])
+        with pytest.raises(WaitTimeoutError):
+            cluster.wait_for_leader(timeout_s=3)
+        assert not list(cluster.history)
