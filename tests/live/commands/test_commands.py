@@ -163,7 +163,7 @@ def test_faults_are_injected_and_healed_from_another_terminal(up: Terminal) -> N
     wait_until(lambda: up.status()["leader"] not in (None, old), "another leader")
     assert "dropped, delayed or failed by the faults: " in up.run("heal").stdout
     assert up.status()["links"] == {}
-    assert len({line.split()[0] for line in up.succeed("logs", "follower").splitlines()} - {"-"}) == 1
+    assert len({line.split()[0] for line in up.succeed("logs", "follower").splitlines()} & {"n1", "n2", "n3"}) == 1
     killed = up.succeed("kill", "follower").split()[0]
     assert {row["node"]: row["state"] for row in up.status()["nodes"]}[killed] == "down"
     again = up.run("kill", killed)

@@ -67,7 +67,7 @@ def test_down_leaves_only_the_stored_run(terminal: Terminal) -> None:
     down = terminal.run("down")
     assert down.returncode == 0
     ended, result, *_, stored = down.stdout.splitlines()
-    assert result.startswith(str(terminal.stored_run().manifest.verdict))
+    assert result.startswith("no violation found")
     assert ended == "stopped the cluster default: n1, n3, Toxiproxy"
     assert stored.startswith(f"the run is stored in {terminal.stored_run().folder} (")
     assert terminal.stored_run().state is RunState.ENDED
@@ -148,7 +148,7 @@ def test_signal_stops_cluster_and_stores_run(terminal: Terminal, number: str, me
         os.killpg(bench.pid, signal.Signals[f"SIG{number}"])
         *lines, stored = bench.communicate(timeout=60)[0].splitlines()
     assert bench.returncode == 0
-    assert lines[lines.index(message) + 1].startswith(str(terminal.stored_run().manifest.verdict))
+    assert lines[lines.index(message) + 1].startswith("no violation found")
     assert [type(record) for record in terminal.stored_run().evidence().timeline][-3:] == [Killed] * 3
     assert stored.startswith(f"the run is stored in {terminal.stored_run().folder} (")
     assert terminal.stored_run().state is RunState.ENDED

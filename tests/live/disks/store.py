@@ -16,6 +16,7 @@ def describe_store(folder: Path, arguments: str = "{data}", keys: str = "") -> s
     system.write_text(f"""
         command = "{{python}} -S '{TOYS / "store.py"}' {{client.port}} {arguments} --peers {{peers...}}"
         ports = {{ client = "clients and peers" }}
+        served_by = "own-copy"
         put = {{ path = "/{{key}}", body = "{{value}}" }}
         get = {{ path = "/{{key}}" }}
         {keys}""")

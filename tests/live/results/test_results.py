@@ -104,8 +104,9 @@ def test_no_disk_fault_hides_a_crash(scenario: Scenario, reason: str, note: str,
 
 def test_a_node_that_crashes_during_a_case_is_restarted_at_once(tmp_path: Path) -> None:
     def crash_n2() -> None:
-        written = wait_until(lambda: next(tmp_path.glob("runs/*/*/nodes/n2/data/*"), None), "the first write")
-        written.parent.with_name("segfaults").touch()
+        data = wait_until(lambda: next(tmp_path.glob("runs/*/*/nodes/n2/data"), None), "the start")
+        wait_until(lambda: any("bench-ready" not in file.name for file in data.iterdir()), "a client's write")
+        data.with_name("segfaults").touch()
 
     case = case_of(describe(tmp_path, keys=""), Clients(at_s=0, for_s=2, number=3), length_s=3)
     with ThreadPoolExecutor(1) as thread:
