@@ -161,7 +161,7 @@ def test_a_cluster_by_hand_takes_the_faults_of_links_and_processes_and_refuses_t
             assert done.stderr.count("\n") == 1
     finally:
         result = bench(python, "down")
-    assert "VALID" in result.stdout
+    assert "no violation found" in result.stdout
     assert " ".join(result.stdout.split()).count("No bytes are counted") == 1
 
 
