@@ -207,6 +207,17 @@ def test_a_restarted_follower_that_serves_but_no_longer_replicates_is_an_outage(
     assert_outage(run, "only after a restart", STUCK_FOLLOWER)
 
 
+@pytest.mark.parametrize("node", ["n1", "n3"])
+def test_a_leaderless_node_that_ignores_its_peers_is_an_outage(node: str, tmp_path: Path) -> None:
+    def scenario(cluster: Cluster) -> None:
+        cluster.put("x", "1")
+        turn_on(cluster, cluster.restart(node), "coordinates_only")
+
+    run = run_register(tmp_path, scenario, "", SHORT_TIMEOUTS)
+    assert run.verdict is Verdict.OUTAGE
+    assert f"{node} did not complete a majority" in run.decisive.reason
+
+
 def test_a_store_that_needs_every_node_passes_with_the_advised_key(tmp_path: Path) -> None:
     def scenario(cluster: Cluster) -> None:
         cluster.restart("n3")

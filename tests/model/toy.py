@@ -34,6 +34,7 @@ MODES = {
     "refuses": "refuses its clients",
     "wedged": "refuses its clients until its next start",
     "deaf": "refuses its peers until its next start",
+    "coordinates_only": "refuses its peers, but counts itself in the quorum of its own clients",
     "evicted": "refuses its clients, and the others drop it from their members",
     "needs_all": "serves only if all nodes respond",
     "disowns": "applies its clients' writes, and reports that it has refused them",
@@ -142,5 +143,6 @@ class ToyBackend(ModelBackend):
     def _has_quorum(self, node: str) -> bool:
         running = filter(self.processes.is_running, self._links.reachable[node])
         responding = [peer for peer in running if "deaf" not in self.modes[peer]]
+        responding = [peer for peer in responding if peer == node or "coordinates_only" not in self.modes[peer]]
         needed = len(self.nodes) if "needs_all" in self.modes[node] else len(self.nodes) // 2 + 1
         return len(responding) >= needed

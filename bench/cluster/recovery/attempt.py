@@ -311,11 +311,15 @@ class RecoveryAttempt:
         order = list(dict.fromkeys((leader, *followers, *checklist.voters)))
         quorum = len(checklist.voters) // 2 + 1
         # If the real leader is paused, the first write may wait for it until after the deadline.
-        min_attempts = 1 if reported else quorum + 1
+        min_attempts = 1 if reported else 2 * quorum
+        needed_writers = 2 if checklist.may_be_leaderless() else 1
+        writers: set[str] = set()
         with self._processes.faults.applied(order[quorum:], NodeState(paused=True)):
             since_s = backend.now_s
             for attempts, node in enumerate(itertools.cycle(order[:quorum]), start=1):
-                is_acknowledged = self._write([node])
+                if node not in writers and self._write([node]):
+                    writers.add(node)
+                is_acknowledged = len(writers) >= needed_writers
                 if is_acknowledged or (attempts >= min_attempts and backend.clock.awake_s >= self._deadline_s):
                     break
                 backend.pass_time(backend.now_s + RETRY_RATE.pause_s)

@@ -188,6 +188,12 @@ class RecoveryChecklist:
         """Return the last write that each node has acknowledged in this recovery phase."""
         return list({op.node: op for op in self._writes if op.ok}.values())
 
+    def may_be_leaderless(self) -> bool:
+        """Return whether each node may coordinate writes. Its own write does not prove that it responds to peers."""
+        if self.membership.leader is not None or len(self.voters) == 1:
+            return False
+        return set(self.voters) <= {op.node for op in self.acknowledged_writes() if self._must_serve(op)}
+
     # Cluster checks
 
     def _cluster_write(self) -> Result:
@@ -329,14 +335,17 @@ class RecoveryChecklist:
     def _write_on_bare_majority(self, node: str) -> Result:
         majorities = [record for record in self._evidence.records(timeline.BareMajority) if node in record.nodes]
         tried = [op for op in self._writes for bare in majorities if bare.since_s <= op.invoked_s <= bare.at_s]
+        writers = set(majorities[-1].nodes if majorities else ())
+        if self.may_be_leaderless() and any(op.ok for op in tried):
+            tried = [op for op in tried if op.node != node]
+            writers.discard(node)
         for op in tried:
             if op.ok:
                 return CheckState.MET, f"the majority of the write at {op.completed_s:.4f} needed it"
         if not tried:
             return CheckState.INCONCLUSIVE, "was not needed for the majority of a new write"
-        running = sorted(majorities[-1].nodes)
-        failure = f"{listed(running)} acknowledged no write"
-        if paused := sorted(set(self.voters).difference(running)):
+        failure = f"{listed(sorted(writers))} acknowledged no write"
+        if paused := sorted(set(self.voters).difference(majorities[-1].nodes)):
             failure = f"with {listed(paused)} paused by the bench, {failure}"
         detail = f"did not complete a majority: {failure} ({tried[-1].reason})"
         if any(self._evidence.records(timeline.Evicted)):
