@@ -45,7 +45,6 @@ from bench.core.timeline import (
     Started,
     Status,
     Stopped,
-    ViewsPolled,
 )
 from bench.core.verdict import CheckResult, Remedy, Verdict, cite, passed
 from bench.core.violation import FailureSignature
@@ -251,7 +250,7 @@ def _verified_phrase(evidence: Evidence) -> str:
     phrases = [] if "workload" in lacks else ["served"]
     if compared:
         phrases.append(f"agreed on {listed(compared)}")
-    return ", and ".join(phrases) or "responded"
+    return ", and ".join(phrases) or "was running"
 
 
 def _is_proven_by_requests(ended: RecoveryFinished, stall: Stall, evidence: Evidence) -> bool:
@@ -383,9 +382,8 @@ def recovery_deadline_s(settings: Settings) -> float:
 
 
 def is_without_data(evidence: Evidence) -> bool:
-    """Return whether the run has no workload, reads or writes, and tests only agreement on members and leader."""
-    has_workload = all(ready.has_workload for ready in evidence.records(Ready))
-    if has_workload or not any(evidence.records(ViewsPolled)):
+    """Return whether the run has no workload, reads or writes, as with a gossip cluster or a plain server."""
+    if all(ready.has_workload for ready in evidence.records(Ready)):
         return False
     return all(op.request.access is Access.ADMIN for op in evidence.history)
 

@@ -50,6 +50,7 @@ from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError, printable
 from faults.links import LOCALHOST, Address
+from faults.phrases import counted
 from faults.processes.managed import redirect_output
 
 if TYPE_CHECKING:
@@ -86,7 +87,7 @@ def _listen_address(text: str) -> Address:
 
 
 @cluster_command("up 3 --profile low-latency")
-@click.argument("nodes", type=click.IntRange(1, 9))
+@click.argument("nodes", type=click.IntRange(1, 9), required=False)
 @profile_option
 @click.option("--spare", type=click.IntRange(0, 6), default=0, help="Extra nodes that can join later.")
 @click.option("--prometheus", is_flag=True, help="Monitor the nodes with Prometheus and its alerts.")
@@ -117,7 +118,7 @@ def _listen_address(text: str) -> Address:
 @disk_option
 @click.option("--command", help="Instead of --system: the command of one node, such as './mydb {node} {peer} {peers}'.")
 def up_command(
-    nodes: int,
+    nodes: int | None,
     system: SystemSpec | None,
     seeded_bug: str | None,
     timeout_scale: float | None,
@@ -134,6 +135,8 @@ def up_command(
     name: str,
 ) -> None:
     """Start a cluster of NODES (1 to 9) and show it until Ctrl-C.
+
+    By default, a cluster has three nodes, and a plain server such as postgres has one.
 
     Ctrl-C and SIGTERM are the normal end of a running cluster, so the exit status is then 0. The run is checked,
     and `show last --as-test` writes your commands as a test.
@@ -215,7 +218,7 @@ def _run(spec: RunSpec, runs: Path, options: UpOptions) -> None:
         if signal.getsignal(number) is not signal.SIG_IGN:  # As under nohup.
             signal.signal(number, stop_requests.on_signal)
     spec = replace(spec, skipped=(NO_RECOVERY,), has_recovery_phase=False, max_checked_bytes=MAX_AUTO_CHECK_BYTES)
-    starting = out.status(f"starting {len(spec.manifest.plan.nodes)} nodes and Toxiproxy")
+    starting = out.status(f"starting {counted(len(spec.manifest.plan.nodes), 'node')} and Toxiproxy")
     with starting, open_run(spec, runs) as session:
         starting.stop()
         cluster = session.live_cluster()
@@ -270,8 +273,8 @@ def _serve(cluster: LiveCluster, options: UpOptions, stop_requests: StopRequests
 
 
 def _print_instructions(cluster: LiveCluster, name: str, leader: str, seconds: float, out: Console) -> None:
-    milestone = "first write acknowledged" if cluster.supports("put") else "all of them ready"
-    out.print(f"[bold]{len(cluster.nodes)} nodes, {milestone} after {seconds:.2f} s[/]")
+    milestone = "first write acknowledged" if cluster.supports("put") else "ready"
+    out.print(f"[bold]{counted(len(cluster.nodes), 'node')}, {milestone} after {seconds:.2f} s[/]")
     plan = cluster.backend.processes[leader].plan
     for example in cluster.backend.system.examples(plan):
         out.print(f"  {example}", soft_wrap=True)

@@ -16,6 +16,7 @@ from bench.report import terminal
 from bench.report.brief import brief
 from bench.report.log_excerpts import read_log
 from bench.report.run_view import RunView
+from bench.runs.checking import DATA_NOT_CHECKED, NO_DATA
 from bench.runs.runner import Run
 from bench.systems.stacks import hook_files
 
@@ -51,6 +52,8 @@ def attach(
             item.user_properties.append(("cluster_run", str(folder)))
     if hook_files.hooks_requested() and run.stored.manifest.has_stack_hooks:
         item.user_properties.append(("cluster_note", hook_files.NOTE))
+    if not verdict.exit_status and any(found.check == NO_DATA.check for found in run.results):
+        item.user_properties.append(("cluster_note", DATA_NOT_CHECKED))
     if verdict.exit_status:
         stored = run.stored
         view = RunView(stored, evidence(), run.results, stored.case(), list(read_log(stored)))

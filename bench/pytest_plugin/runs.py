@@ -250,7 +250,7 @@ class SharedClusterRun(ClusterRun):
         super().__init__(owner, **marker)
         if self._spec.precondition:
             raise UserError("shared_cluster cannot check a precondition: its run covers many tests; use `cluster`")
-        self._marker = MARKER_DEFAULTS | marker
+        self._marker = MARKER_DEFAULTS | {"nodes": len(self._spec.manifest.plan.members)} | marker
 
     def before_test(self, item: pytest.Item) -> None:
         """Fail the test if its marker asks for another cluster, and skip it if this one lacks a capability it needs."""

@@ -34,6 +34,7 @@ from bench.report.causes import black_box_causes
 from bench.report.link_lanes import link_clues
 from bench.report.log_excerpts import log_excerpts
 from bench.report.stacks import MAX_STACKS, stuck_nodes
+from bench.runs.checking import NO_DATA
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.specs import LEFT_OUT
 from bench.runs.store import CASE, RunState, StoredRun
@@ -407,7 +408,7 @@ def interactive_result(run: StoredRun) -> list[str]:
     if first_violation(stored.all) is None:
         lines += service_warnings(run.evidence())
     skipped = [found for found in stored.offline if found.verdict is Verdict.SKIPPED]
-    worth_a_line = [found for found in skipped if found.check in (REAL_PARTITIONS, views.CHECK)]
+    worth_a_line = [found for found in skipped if found.check in (REAL_PARTITIONS, views.CHECK, NO_DATA.check)]
     skipped_items = [found for found in stored.online if found.verdict is Verdict.SKIPPED]
     lines += results([*skipped_items, *worth_a_line])
     lines += _interactive_notes(run)

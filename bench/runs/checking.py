@@ -51,6 +51,7 @@ NO_RECOVERY = CheckResult(
     "recover; to check for those, use `replay` or the test from `show --as-test`",
 )
 NO_DATA = CheckResult("the checks of data", Verdict.SKIPPED, "the system config has no writes and reads")
+DATA_NOT_CHECKED = f"the data was not checked: {NO_DATA.reason}"
 CHECKS_OF_DATA = (healthy_majority_is_available, *OF_WORKLOADS)
 CHECKS_OF_ONE_TEST = (faults_hit, some_fault_hit, enough_operations_succeed, service_resumes_during_faults)
 NEED_RECOVERY = (*WORKLOADS["eventual"].final_checks, no_message_is_lost)

@@ -44,6 +44,7 @@ from faults.kinds import Fault
 if TYPE_CHECKING:
     from bench.backends.simulated.observer import Observer
 
+DEFAULT_NODES = 3
 LIMIT_S = 300.0
 """The time limit of a test at a timeout scale of 1, many times the duration of the longest built-in scenario."""
 SCHEDULE_SLACK = 3
@@ -65,7 +66,7 @@ class Requirements:
     """
 
     name: str
-    nodes: ClusterSize = 3
+    nodes: ClusterSize | None = None
     spare: Annotated[int, Meta(ge=0)] = 0
     start: bool = True
     checks: Sequence[Check] | None = None
@@ -143,7 +144,8 @@ def spec_of(
     settings = definition.effective_settings(
         required.settings or Settings(), profile=required.profile, timeout_scale=required.timeout_scale, disk=disk
     )
-    names = NodeNames.numbered(nodes or len(definition.roles) or max(required.nodes, definition.nodes), required.spare)
+    wanted = required.nodes or (1 if definition.is_one_server else DEFAULT_NODES)
+    names = NodeNames.numbered(nodes or len(definition.roles) or max(wanted, definition.nodes), required.spare)
     plan = Plan(
         nodes=names.nodes,
         members=names.members,

@@ -84,6 +84,7 @@ class SearchSpace(NamedTuple):
             or not (system.why_unsupported(round_.name) or system.why_unsupported(round_.family))
         ]
         sizes = [nodes or len(system.roles) or max(size, system.nodes) for size in SIZES]
+        system.check_size(max(sizes))
         runnable = fitting(supported, max(sizes), without | self.left_out)
         if not runnable:
             raise UserError(f"no round is left to run: {self._why_not_runnable(supported, without)}")

@@ -167,6 +167,8 @@ class SystemDefinition(abc.ABC):
     """Whether the user's client file may encode values, so that the bytes sent differ from the history."""
     both_ways = True
     """Whether a node may also send on connections that its peer opened."""
+    is_one_server = False
+    """Whether the system is a plain server without peers, which runs as one node by default."""
     joins_before_start = False
     """Whether a node cannot run before it is a member, and needs an empty disk each time that it becomes one."""
 

@@ -16,6 +16,7 @@ from bench.report import terminal
 from bench.report.console import console, print_lines, write_report
 from bench.report.progress import showing
 from bench.runs import store
+from bench.runs.checking import DATA_NOT_CHECKED
 from bench.runs.folders import runs_folder
 from bench.runs.runner import Run
 from bench.search.changes import config_changes, measured_failovers_s, settings_changes, snapshots_seen
@@ -58,6 +59,12 @@ def print_checkup(system: SystemSpec, timeout_scale: float | None) -> bool:
         if checkup.replay:
             _print_replay(out, checkup.replay)
         return False
+    if system.definition.is_one_server:
+        if system.definition.why_unsupported("workload"):
+            print_lines(out, DATA_NOT_CHECKED)
+        print_lines(out, "the system config works; use it in a test with")
+        print_lines(out, f'  @pytest.mark.cluster(system="{_relative(str(system))}")')
+        return True
     with showing(out, "measuring failovers and snapshots"):
         probe = probe_settings(system, runs_folder(), timeout_scale)
     if probe:

@@ -86,6 +86,7 @@ class Definition(SystemDefinition):
         self.forgets_after_s = config.forgets_after
         self.max_value_bytes = config.max_value_bytes
         self.nodes = len(self.roles) or config.nodes
+        self.is_one_server = config.is_one_server
         self.http_scheme = "" if config.put is None else config.scheme
         self.http_api = HttpApi(_put_template(config), _template(config.leave), _template(config.stop))
         self.checksummed_files = config.checksummed_files
@@ -252,6 +253,9 @@ class Definition(SystemDefinition):
         if size < self.nodes:
             problem = f"the cluster needs at least {self.nodes} nodes, not {size}; use more"
             raise self.error_at("nodes", problem)
+        if size > 1 and not self.config.peer_ports and not self.why_nothing_to_check():
+            advice = 'use one node, or mark a port as "peers" or "clients and peers"'
+            raise self.error_at("ports", f"{size} nodes cannot form a cluster: no port is for peers; {advice}")
 
     def ports_of(self, node: str) -> tuple[str, Sequence[str]]:
         config = self.config.for_node(node)

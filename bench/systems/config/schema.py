@@ -267,7 +267,8 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
     env: dict[str, str] = {}
     """Additional environment variables of a node, as in `{ MYDB_DATA = "{data}" }`."""
     ports: PortUses = msgspec.field(default_factory=lambda: {"client": "clients", "peer": "peers"})
-    """The name of each port of a node, and its use. The bench chooses the numbers, and each name becomes a field."""
+    """The name of each port of a node, and its use. The bench chooses the numbers, and each name becomes a field.
+    A system without a port for peers has one node by default."""
     files: dict[str, str] = {}
     """The text of each file that a node needs, by its path in `{folder}`. The bench writes a file before a start only
     if it is missing, so a program may rewrite its configuration."""
@@ -531,16 +532,36 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
     def udp_ports(self) -> list[str]:
         return [name for name, use in self.all_ports.items() if "udp" in use]
 
+    @property
+    def peer_ports(self) -> list[str]:
+        return [name for name, use in self.all_ports.items() if "peers" in use]
+
+    @property
+    def is_one_server(self) -> bool:
+        """Whether the config has no port for peers, or uses none and has no requests or queries either."""
+        if self.roles or self.nodes > 1:
+            return False
+        if not self.peer_ports:
+            return True
+        if self.client or self.put or self.actions.keys() & QUERIES:
+            return False
+        fields = fields_in(msgspec.to_builtins(self))
+        return not any(":" in field or field.split(".")[0] in (*LISTS, *self.peer_ports) for field in fields)
+
     def first_port_for(self, users: str) -> str:
-        """Return the name of the first port for `users`, "clients" or "peers". Raises UserError if there is none."""
+        """Return the name of the first port for `users`, "clients" or "peers". Raises UserError if there is none.
+
+        The client port stands in for a missing port for peers.
+        """
         for name, use in self.ports.items():
             if users in use:
                 return name
+        if users == "peers":
+            return self.first_port_for("clients")
         raise UserError(f'at ports: no port is for {users}; mark one as "{users}" or "clients and peers"')
 
     def __post_init__(self) -> None:
         self.first_port_for("clients")
-        self.first_port_for("peers")
         problems = itertools.chain(
             self._placeholders(),
             self._template_problems(),

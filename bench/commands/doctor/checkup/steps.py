@@ -155,6 +155,9 @@ class _Steps:
         """Run the steps lazily, in order, and yield each result. The caller must stop at the first failure."""
         yield self._perform("starts", self._start)
         definition = self._system.definition
+        if definition.is_one_server and definition.why_nothing_to_check():
+            yield self._perform("restarts", self._restart_without_data)
+            return
         if definition.why_unsupported("workload") and not definition.why_nothing_to_check():
             yield self._perform("finds the leader", self._find_leader)
             yield self._perform("lists the members", self._list_members)
@@ -246,7 +249,7 @@ class _Steps:
             if all(map(backend.processes.exists, backend.nodes)):
                 raise  # It names a mistake, and what to change.
             raise StepError(str(error), self._at("command", advice)) from None
-        return f"{listed(backend.nodes)} are running"
+        return f"{listed(backend.nodes)} {'is' if len(backend.nodes) == 1 else 'are'} running"
 
     def _await_service(self) -> str:
         """Wait until some node of the new cluster serves a test request. Return a summary, or raise StepError."""
@@ -453,6 +456,8 @@ class _Steps:
         self._backend.state.require("restart")
         self._restart_all()
         self._check()
+        if self._system.definition.is_one_server:
+            return "the server is ready again after a kill"
         return "the views agree again after all nodes were killed"
 
     # The steps of any other workload

@@ -110,7 +110,7 @@ def test_invalid_config_reports_location(tmp_path: Path, text: str, reason: str)
         ("[files]\na = '''\n{data}\n{each:{gossip}}'''", ":5: at files: there is no field {gossip}"),
         ("[files]\n'../a' = ''", ":3: at files: `../a` is outside"),
         ("[ports]\na = 'clients'\nb = 'friends'", ":4: at ports"),
-        ("[ports]\na = 'clients'", ":2: at ports: no port is for peers"),
+        ("[ports]\na = 'peers'", ":2: at ports: no port is for clients"),
         ("[ports]\ndata = 'clients and peers'", ":3: at ports.data: there is already a field data"),
         ("[init]\nclient = 'init'", ":2: at init: there is no client file"),
     ],
