@@ -99,7 +99,7 @@ def _load(config: pytest.Config) -> Options:
 
     if OPTIONS not in config.stash:
         config.stash[OPTIONS] = read(config)
-        config.stash[TIME_LIMITS] = TimeLimits(lambda item: [run.limit_s for run in _runs_of(item)])
+        config.stash[TIME_LIMITS] = TimeLimits(_runs_of, _runs_around)
         config.pluginmanager.register(config.stash[TIME_LIMITS])
     return config.stash[OPTIONS]
 
@@ -219,8 +219,12 @@ def _fixtures_of(item: pytest.Item) -> list[str]:
 
 
 def _runs_of(item: pytest.Item) -> list[ClusterRun]:
-    owners = item.listchain() if "shared_cluster" in _fixtures_of(item) else [item]
-    return [run for owner in owners for run in owner.stash.get(RUNS, [])]
+    return _runs_around(item) if "shared_cluster" in _fixtures_of(item) else list(item.stash.get(RUNS, []))
+
+
+def _runs_around(item: pytest.Item) -> list[ClusterRun]:
+    """Return the test's own runs, and its module's shared run even if the test does not use it."""
+    return [run for owner in item.listchain() for run in owner.stash.get(RUNS, [])]
 
 
 @pytest.hookimpl(trylast=True)
@@ -241,9 +245,8 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, None, None]:
     """Tear down a shared cluster whose run has ended, so that the next test starts a new one."""
-    for owner in item.listchain():
-        for run in owner.stash.get(RUNS, []):
-            run.item_in_teardown = item
+    for run in _runs_around(item):
+        run.item_in_teardown = item
     try:
         yield
     finally:

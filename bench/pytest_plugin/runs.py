@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Self
 import pytest
 
 from bench import option_prefix
+from bench.backends.live.backend import LiveCluster
 from bench.backends.live.watchdog import out_of_descriptors
 from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.core.case import PROFILES
@@ -22,7 +23,7 @@ from bench.core.evidence import Evidence
 from bench.core.verdict import CheckResult, Verdict, count_waivers
 from bench.pytest_plugin import reporting
 from bench.pytest_plugin.options import NO_SEEDED_BUG, OPTIONS, PREFIX
-from bench.pytest_plugin.time_limits import TIME_LIMITS
+from bench.pytest_plugin.time_limits import STDERR, TIME_LIMITS, uncaptured
 from bench.report.brief import early_brief
 from bench.report.terminal import reason_and_advice
 from bench.runs import store
@@ -45,7 +46,6 @@ from faults.unpatched import existing_folder
 if TYPE_CHECKING:
     from bench.control.keep import KeepCluster
 
-STDERR = 2
 MARKER = "the cluster marker"
 MARKER_DEFAULTS = {field.name: field.default for field in fields(Requirements) if field.name != "name"}
 PER_TEST = ("needs", "skip_inconclusive")
@@ -134,6 +134,10 @@ class ClusterRun:
     @property
     def has_ended(self) -> bool:
         return self._session.has_ended
+
+    def disconnect_drivers(self) -> None:
+        if isinstance(self.cluster, LiveCluster):
+            self.cluster.backend.links.proxies.disconnect_own_clients()
 
     @contextlib.contextmanager
     def started(self) -> Iterator[Self]:
@@ -229,7 +233,7 @@ class ClusterRun:
             self._keep_cluster(self.cluster, run.decisive)
             exit_if_terminated(self._keep_cluster, run)
         else:
-            with _uncaptured(self._config):
+            with uncaptured(self._config):
                 self._exits.enter_context(kept(self.cluster, run.decisive, StopRequests()))
 
     def _finish(self) -> Run:
@@ -291,7 +295,7 @@ def announcing(owner: pytest.Item | pytest.Module, backend: str) -> Iterator[Ann
     if backend != "live" or owner.get_closest_marker("xfail"):
         yield None
         return
-    with _uncaptured(owner.config):  # Only here, because no other thread may suspend the capture.
+    with uncaptured(owner.config):  # Only here, because no other thread may suspend the capture.
         descriptor = os.dup(STDERR)
     with os.fdopen(descriptor, "w", errors="backslashreplace") as stream:
 
@@ -307,7 +311,7 @@ def keep_cluster_of(config: pytest.Config) -> "KeepCluster":
 
     def pause() -> contextlib.AbstractContextManager[None]:
         config.stash[TIME_LIMITS].cancel()
-        return _uncaptured(config)
+        return uncaptured(config)
 
     return KeepCluster(pause)
 
@@ -350,7 +354,7 @@ def fetch(config: pytest.Config, system: SystemSpec, backend: str) -> None:
         reason = why_unavailable() if system.is_third_party else None
         if reason:
             raise UnsupportedError(f"third-party systems need the syscall interceptor: {reason}")
-        with _uncaptured(config):  # A first build takes a minute.
+        with uncaptured(config):  # A first build takes a minute.
             for version in system.versions:
                 version.definition.fetch(_print_step)
             find_server(_print_step)
@@ -391,8 +395,3 @@ def report_or_discard(config: pytest.Config, run: Run, *, is_cited: bool = False
 
     if error := try_write_report(run.folder):
         warnings.warn(error, stacklevel=1)
-
-
-def _uncaptured(config: pytest.Config) -> contextlib.AbstractContextManager[None]:
-    capture = config.pluginmanager.getplugin("capturemanager")
-    return capture.global_and_fixture_disabled() if capture else contextlib.nullcontext()

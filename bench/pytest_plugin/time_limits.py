@@ -1,25 +1,51 @@
-"""The time limit of a test that uses a cluster, for projects that do not set one with pytest-timeout."""
+"""The time limit of a test that uses a cluster, for projects that do not set one with pytest-timeout.
 
+A driver that waits in C code delays this limit, pytest-timeout and Ctrl-C alike. The plugin then shuts down the
+driver's connections. If even that does not help, it prints all stacks and exits, which also ends the nodes.
+"""
+
+import faulthandler
 import os
+import signal
 from collections.abc import Callable, Generator, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
+from functools import partial
+from typing import Any, Protocol
 
 import pytest
 
-from bench.core.user_code.timeouts import time_limit
+from bench.core.user_code.timeouts import GRACE_S, TimeLimitError, time_limit, unblocking_on
+from bench.core.user_code.tracebacks import error_details, line_of
+
+STDERR = 2
+CLUSTER_FIXTURES = ("cluster_factory", "shared_cluster")
+"""The fixtures whose teardown stops a cluster, which has time limits of its own."""
+EXIT_AFTER_S = 2 * GRACE_S
+"""The time after its limit at which a test that cannot be interrupted ends the process."""
+
+
+class LimitedRun(Protocol):
+    limit_s: float
+
+    def disconnect_drivers(self) -> None: ...
+
+
+FindRuns = Callable[[pytest.Item], Sequence[LimitedRun]]
 
 
 class TimeLimits:
-    """A plugin that times out a test's setup and call phases. Each timer starts once the test has a cluster.
+    """A plugin that times out a test's setup, its call, and each fixture's teardown, while a cluster runs.
 
-    `limits_of` returns the limit of each of a test's running clusters, in seconds.
+    `runs_of` returns the running clusters that a test uses, and `runs_around` also those of its module.
     """
 
-    def __init__(self, limits_of: Callable[[pytest.Item], Sequence[float]]) -> None:
-        self._limits_of = limits_of
+    def __init__(self, runs_of: FindRuns, runs_around: FindRuns) -> None:
+        self._runs_of = runs_of
+        self._runs_around = runs_around
         self._item: pytest.Item | None = None
         self._timer = ExitStack()
         self._needs_timer = False
+        self._is_limited = False
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_setup(self, item: pytest.Item) -> Generator[None, None, None]:
@@ -31,25 +57,73 @@ class TimeLimits:
         with self._limited(item):
             yield
 
+    @pytest.hookimpl(wrapper=True)
+    def pytest_fixture_setup(self, request: Any) -> Generator[None, object, object]:
+        if request.fixturename not in CLUSTER_FIXTURES:  # Pytest has no hook around the teardown of one fixture.
+            add = request.addfinalizer
+            request.addfinalizer = lambda finalizer: add(partial(self._tear_down, finalizer))
+        return (yield)
+
     def pytest_enter_pdb(self) -> None:
         self.cancel()
 
+    def _tear_down(self, finalizer: Callable[[], object]) -> None:
+        __tracebackhide__ = True
+        if self._item is None or self._is_limited:
+            finalizer()
+            return
+        try:
+            with self._limited(self._item, is_teardown=True):
+                finalizer()
+        except TimeLimitError as error:  # It would make pytest skip the other fixtures, and leave the cluster running.
+            problem = f"{line_of(error)} the teardown did not finish within {error.seconds:.4g} s"
+            raise pytest.fail.Exception("\n".join([problem, *error_details(error)]), pytrace=False) from None
+
     @contextmanager
-    def _limited(self, item: pytest.Item) -> Iterator[None]:
+    def _limited(self, item: pytest.Item, *, is_teardown: bool = False) -> Iterator[None]:
         self._item = item
-        self._needs_timer = not _has_own_timeout(item)
+        self._needs_timer = True
+        self._is_limited = True
         try:
             with self._timer:
-                self.start()
+                self.start(is_teardown=is_teardown)
                 yield
         finally:
             self._needs_timer = False
+            self._is_limited = False
 
-    def start(self) -> None:
+    def start(self, *, is_teardown: bool = False) -> None:
         """Start the timer if the current test has a cluster, and no timer yet."""
-        if self._item and self._needs_timer and (limits_s := self._limits_of(self._item)):
-            self._needs_timer = False
-            self._timer.enter_context(time_limit(max(limits_s)))
+        item = self._item
+        if item is None or not self._needs_timer:
+            return
+        runs = self._runs_around(item) if is_teardown else self._runs_of(item)
+        if not runs:
+            return
+        self._needs_timer = False
+        with uncaptured(item.config):
+            stderr = os.dup(STDERR)
+        self._timer.callback(os.close, stderr)
+
+        def unblock() -> None:
+            for run in self._runs_around(item):
+                run.disconnect_drivers()
+
+        def give_up() -> None:
+            faulthandler.dump_traceback(stderr)
+            os._exit(pytest.ExitCode.INTERRUPTED)
+
+        has_own_timeout = _has_own_timeout(item)
+        signums = [signal.SIGINT, signal.SIGALRM] if has_own_timeout else [signal.SIGINT]
+        self._timer.enter_context(unblocking_on(signums, unblock, give_up))
+        if has_own_timeout and not is_teardown:  # Pytest-timeout stops its timer when a test fails.
+            return
+        limit_s = max(run.limit_s for run in runs)
+        if not _uses_faulthandler_timer(item.config):
+            # Unlike a thread, this timer also works if the C code holds the GIL.
+            faulthandler.dump_traceback_later(limit_s + EXIT_AFTER_S, file=stderr, exit=True)
+            self._timer.callback(faulthandler.cancel_dump_traceback_later)
+        self._timer.enter_context(time_limit(limit_s, unblock))
 
     def cancel(self) -> None:
         """Stop this timer and that of pytest-timeout, because the user is inspecting the test."""
@@ -71,3 +145,12 @@ def _has_own_timeout(item: pytest.Item) -> bool:
     return bool(
         has_option or item.get_closest_marker("timeout") or config.getini("timeout") or os.getenv("PYTEST_TIMEOUT")
     )
+
+
+def _uses_faulthandler_timer(config: pytest.Config) -> bool:
+    return config.pluginmanager.has_plugin("faulthandler") and float(config.getini("faulthandler_timeout") or 0) > 0
+
+
+def uncaptured(config: pytest.Config) -> AbstractContextManager[None]:
+    capture = config.pluginmanager.getplugin("capturemanager")
+    return capture.global_and_fixture_disabled() if capture else nullcontext()

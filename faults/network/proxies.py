@@ -12,16 +12,20 @@ The desired state is kept here, so that an unresponsive Toxiproxy can be restart
 """
 
 import contextlib
+import os
+import socket
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import TypeVar
 
+import psutil
+
 from faults.active import ActiveFaults
 from faults.host import host
 from faults.links import CLIENT, UP, Activity, Link, LinkState, Mode, Route
 from faults.network.backlogs import Backlogs
-from faults.network.child_sockets import reset_on_exit
+from faults.network.child_sockets import TcpSocket, reset_on_exit
 from faults.network.firewall import SETTLE_POLL_S, Firewall, Rules
 from faults.network.sockets import accept_queue
 from faults.network.toxics import REFUSING_STREAMS, Streams, Toxics, UserChange, adds_cut, duplex_streams, place_toxics
@@ -202,6 +206,15 @@ class ToxiproxyNetwork:
                 self._call_with_restart(lambda: self._toxics.renew(routes))
                 self._update()
         return count
+
+    def disconnect_own_clients(self) -> None:
+        """Shut down this process's connections over the client links. That ends any wait on them, even during a cut."""
+        ports = {route.listen.port for route in self.routes if route.link.source == CLIENT}
+        for connection in psutil.Process().net_connections("tcp"):
+            if connection.raddr and connection.raddr.port in ports:
+                # Its owner may have closed it meanwhile.
+                with contextlib.suppress(OSError), TcpSocket(fileno=os.dup(connection.fd)) as duplicate:
+                    duplicate.shutdown(socket.SHUT_RDWR)
 
     # Measurements
 

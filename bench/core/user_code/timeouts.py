@@ -3,13 +3,17 @@
 A user's test or round may block or loop forever. A watchdog thread sends the main thread a signal whose handler
 raises. That interrupts sleeps, waits for locks, sockets and processes, and any Python code.
 
-Some C code, such as `os.system`, cannot be interrupted. The error is then raised when that code returns.
+Some C code, such as libpq, resumes its wait after a signal, so Python runs no handler until that code returns. The
+caller may pass a function `unblock` that makes it return, for example by shutting down its socket.
 """
 
 import contextlib
+import os
 import signal
+import sys
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
+from types import FrameType, TracebackType
 
 from faults import stalls
 from faults.keep_on_failure import handled_errors
@@ -20,6 +24,8 @@ SIGNAL = signal.SIGUSR2
 SIGNAL_INTERVAL_S = 1.0
 GRACE_S = 30.0
 """Time allowed for cleanup after the limit."""
+NO_SIGNAL = 0
+NO_DESCRIPTOR = -1
 
 Limit = Callable[[], contextlib.AbstractContextManager[None]]
 
@@ -36,18 +42,19 @@ class TimeLimitError(BaseException):
 
 
 @contextlib.contextmanager
-def time_limit(seconds: float) -> Iterator[None]:
+def time_limit(seconds: float, unblock: Callable[[], None] | None = None) -> Iterator[None]:
     """Raise TimeLimitError in the block after `seconds`.
 
     A block that swallows the error is interrupted again every second, and the error is raised again when it ends. Does
-    nothing outside the main thread, since signals are handled only there.
+    nothing outside the main thread, since signals are handled only there. Another thread calls `unblock` every second
+    while C code delays the error.
     """
-    with time_limits(seconds) as limit, limit():
+    with time_limits(seconds, unblock) as limit, limit():
         yield
 
 
 @contextlib.contextmanager
-def time_limits(seconds: float) -> Iterator[Limit]:
+def time_limits(seconds: float, unblock: Callable[[], None] | None = None) -> Iterator[Limit]:
     """Yield a factory of context managers, each of which raises TimeLimitError if its block exceeds `seconds`.
 
     The blocks must run one after another. They share a watchdog thread, whose start costs more than a short block.
@@ -55,7 +62,7 @@ def time_limits(seconds: float) -> Iterator[Limit]:
     if threading.current_thread() is not threading.main_thread():
         yield contextlib.nullcontext
         return
-    interrupter = _Interrupter(seconds)
+    interrupter = _Interrupter(seconds, unblock)
     watchdog = threading.Thread(target=interrupter.watch, name="time limit", daemon=True)
     previous_handler = signal.signal(SIGNAL, interrupter.on_signal)
     try:
@@ -69,12 +76,76 @@ def time_limits(seconds: float) -> Iterator[Limit]:
         signal.signal(SIGNAL, previous_handler)
 
 
+@contextlib.contextmanager
+def unblocking_on(signums: Collection[int], unblock: Callable[[], None], give_up: Callable[[], None]) -> Iterator[None]:
+    """After one of these signals, call `unblock` every second for as long as the main thread stays in the same call.
+
+    Calls `give_up` after `GRACE_S` of that. Does nothing if an event loop needs the process's only wakeup descriptor.
+    """
+    # Trio sets that descriptor later, and warns if it is taken.
+    if threading.current_thread() is not threading.main_thread() or "trio" in sys.modules:
+        yield
+        return
+    ended = threading.Event()
+    reader, writer = os.pipe()
+
+    def watch() -> None:
+        while (signum := os.read(reader, 1)[0]) != NO_SIGNAL:
+            if signum not in signums:
+                continue
+            position = _main_position()
+            deadline_s = stalls.awake_s() + GRACE_S
+            while not ended.wait(SIGNAL_INTERVAL_S) and _main_position() == position:
+                unblock()
+                if stalls.awake_s() > deadline_s:
+                    give_up()
+
+    with contextlib.ExitStack() as exits:
+        exits.callback(os.close, reader)
+        exits.callback(os.close, writer)
+        os.set_blocking(writer, False)
+        watcher = threading.Thread(target=watch, name="blocked signals", daemon=True)
+        watcher.start()
+        exits.callback(watcher.join)
+        exits.callback(os.write, writer, bytes([NO_SIGNAL]))
+        exits.callback(ended.set)
+        exits.callback(_replace_wakeup, writer, NO_DESCRIPTOR)
+        _replace_wakeup(NO_DESCRIPTOR, writer)
+        yield
+
+
+def _replace_wakeup(old: int, new: int) -> None:
+    """Set the descriptor to which Python writes the number of each signal, unless the current one is not `old`."""
+    current = signal.set_wakeup_fd(new)
+    if current != old:
+        signal.set_wakeup_fd(current)
+
+
+def _main_position() -> tuple[FrameType, int]:
+    """Return the main thread's innermost frame and its current instruction."""
+    frame = sys._current_frames()[threading.main_thread().ident or 0]  # noqa: SLF001
+    return frame, frame.f_lasti
+
+
+def _main_traceback() -> TracebackType | None:
+    frame: FrameType | None = _main_position()[0]
+    traceback = None
+    while frame is not None:
+        traceback = TracebackType(traceback, frame, frame.f_lasti, frame.f_lineno or 0)
+        frame = frame.f_back
+    return traceback
+
+
 class _TimedBlock:
     def __init__(self) -> None:
         self._began_s = time.monotonic()
         self._began_awake_s = stalls.awake_s()
         self._began_cpu_s = time.process_time()
         self.is_late = False
+        self.is_signal_pending = False
+        self.was_interrupted = False
+        self.blocked_at: TracebackType | None = None
+        """The call of C code that has delayed the first signal. The handler may then run on a later line."""
 
     def spent_s(self) -> float:
         """Return the seconds used, excluding machine freezes. CPU time counts, as a held GIL looks like a freeze."""
@@ -85,8 +156,9 @@ class _TimedBlock:
 class _Interrupter:
     """The watchdog loop and the signal handler that raise TimeLimitError in a block that exceeds its limit."""
 
-    def __init__(self, seconds: float) -> None:
+    def __init__(self, seconds: float, unblock: Callable[[], None] | None) -> None:
         self._seconds = seconds
+        self._unblock = unblock
         self.block: _TimedBlock | None = None
         self.ended = threading.Event()
 
@@ -100,18 +172,22 @@ class _Interrupter:
             finally:
                 # If a signal interrupts this line, the outer `finally` ends the block instead.
                 self.block = None
-        except (Exception, SystemExit) as error:
-            if block.is_late:
+        except (Exception, SystemExit, TimeLimitError) as error:
+            if block.blocked_at:
+                raise TimeLimitError(self._seconds).with_traceback(block.blocked_at) from None
+            if block.is_late and not isinstance(error, TimeLimitError):
                 raise TimeLimitError(self._seconds).with_traceback(error.__traceback__) from error
             raise
         finally:
             self.block = None
         if block.is_late:
-            raise TimeLimitError(self._seconds)
+            raise TimeLimitError(self._seconds).with_traceback(block.blocked_at)
 
     def on_signal(self, *_: object) -> None:
         if self.block is None or not self.block.is_late:
             return
+        self.block.is_signal_pending = False
+        self.block.was_interrupted = True
         is_unwinding = any(isinstance(error, TimeLimitError) for error in handled_errors())
         if not is_unwinding or self.block.spent_s() > self._seconds + GRACE_S:
             raise TimeLimitError(self._seconds)
@@ -121,7 +197,12 @@ class _Interrupter:
             block = self.block
             left_s = self._seconds - block.spent_s() if block else self._seconds
             if block and left_s <= 0:
+                if block.is_signal_pending and self._unblock:
+                    if not block.was_interrupted:
+                        block.blocked_at = _main_traceback()
+                    self._unblock()
                 block.is_late = True
+                block.is_signal_pending = True
                 signal.pthread_kill(threading.main_thread().ident or 0, SIGNAL)
                 stalls.wait(self.ended, SIGNAL_INTERVAL_S)
             else:

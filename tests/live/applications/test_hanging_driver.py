@@ -1,0 +1,68 @@
+"""A driver that waits in C code, and resumes its wait after every signal, as libpq does."""
+
+from pathlib import Path
+
+import psutil
+import pytest
+
+from bench.backends.live.waiting import wait_until
+from tests.forked import run_pytest
+
+pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
+
+PREAMBLE = """
+import ctypes, os, pathlib, psutil, pytest, signal, socket, threading
+import bench.pytest_plugin.time_limits, bench.runs.specs
+
+pytestmark = pytest.mark.cluster(nodes=1)
+
+def hang(cluster, library=ctypes.CDLL):
+    pathlib.Path("pids").write_text(" ".join(str(child.pid) for child in psutil.Process().children(recursive=True)))
+    for signum in (signal.SIGINT, signal.SIGALRM, signal.SIGUSR2):
+        signal.siginterrupt(signum, False)
+    with socket.create_connection(cluster.client_address("n1")) as idle:
+        library(None).read(idle.fileno(), ctypes.create_string_buffer(1), 1)
+
+@pytest.fixture
+def pool(cluster):
+    yield
+    hang(cluster)
+"""
+HANGING_LINE = 12
+SHORT_LIMIT = "bench.runs.specs.LIMIT_S = 2\n"
+HANGS = "def test_it(cluster): hang(cluster)\n"
+NEXT = "def test_next(): pass"
+CTRL_C = """
+def test_it(cluster):
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    threading.Timer(2, os.kill, [os.getpid(), signal.SIGINT]).start()
+    hang(cluster)
+"""
+HOLDS_GIL = "bench.pytest_plugin.time_limits.EXIT_AFTER_S = 1\ndef test_it(cluster): hang(cluster, ctypes.PyDLL)"
+CASES = {
+    "limit": (SHORT_LIMIT + HANGS + NEXT, "", "1 failed, 1 passed"),
+    "xdist": (SHORT_LIMIT + HANGS + NEXT, "-p xdist.plugin -n1", "1 failed, 1 passed"),
+    "teardown": (SHORT_LIMIT + "def test_it(pool): pass\ndef test_next(cluster): pass", "", "2 passed, 1 error"),
+    "pytest-timeout": (HANGS + NEXT, "-p pytest_timeout --timeout=2 -o timeout_func_only=1", "1 failed, 1 passed"),
+    "ctrl-c": (CTRL_C, "", "KeyboardInterrupt"),
+    "gil": (SHORT_LIMIT + HOLDS_GIL, "", "Timeout"),
+}
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_the_hang_ends_with_its_line_and_leaves_no_process(case: str, tmp_path: Path) -> None:
+    tests, options, summary = CASES[case]
+    (tmp_path / "test_it.py").write_text(PREAMBLE + tests)
+
+    done = run_pytest(tmp_path, *options.split())
+
+    output = done.stdout + done.stderr
+    assert summary in output
+    assert f"test_it.py:{HANGING_LINE}" in output or f'test_it.py", line {HANGING_LINE}' in output
+    pids = set(map(int, (tmp_path / "pids").read_text().split()))
+
+    def have_exited() -> bool:
+        left = (process for process in psutil.process_iter(["status"]) if process.pid in pids)
+        return all(process.info["status"] == psutil.STATUS_ZOMBIE for process in left)
+
+    wait_until(have_exited, "the cluster's processes exit")
