@@ -48,6 +48,7 @@ EXPECTATIONS = {
     "nomad": PASSES,
     "patroni": ASYNCHRONOUS,
     "patroni_etcd": ASYNCHRONOUS,
+    "postgres": Expectation(summary="one plain server; passes, but the bench checks no data"),
     "pysyncobj": Expectation(
         partition=VALID + INVALID,
         power_loss=SKIPPED,

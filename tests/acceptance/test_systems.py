@@ -11,6 +11,7 @@ from bench.runs.runner import Run
 from bench.scenarios import test_basics
 from bench.systems.config.definition import load
 from bench.systems.spec import SystemSpec
+from tests.acceptance import postgres
 from tests.acceptance.checkout import install
 from tests.acceptance.expectations import EXPECTATIONS
 from tests.runs import run_test
@@ -65,7 +66,7 @@ def run_version(scenario: Callable[[Cluster], None], name: str, version: str, fo
     release = load(SystemSpec.parse(name)).release
     system = f"{name}@{version}" if release.installable_version else name
     install(system)
-    return run_test(scenario, folder, system=system, diagnose=False)
+    return run_test(scenario, folder, system=system, nodes=None, diagnose=False)
 
 
 @pytest.mark.parametrize("name", EXPECTATIONS)
@@ -75,7 +76,8 @@ def test_a_system_gets_its_expected_verdict(name: str, scenario: str, tmp_path: 
     record_property("scenario", scenario)
     version = load(SystemSpec.parse(name)).config.tested_version
 
-    run = run_version(SCENARIOS[scenario], name, version, tmp_path)
+    scenarios = postgres.SCENARIOS if name == "postgres" else SCENARIOS
+    run = run_version(scenarios[scenario], name, version, tmp_path)
 
     is_waived = any(result.waived for result in run.results)
     record_property("result", f"{run.verdict.name}, waiver" if is_waived else run.verdict.name)
@@ -101,7 +103,19 @@ def test_the_oldest_version_serves(name: str, tmp_path: Path, record_property: R
     record_property("scenario", "serves (oldest version)")
     version = load(SystemSpec.parse(name)).config.oldest_version
 
-    run = run_version(test_basics.test_three_nodes, name, version, tmp_path)
+    serves = postgres.shutdown if name == "postgres" else test_basics.test_three_nodes
+    run = run_version(serves, name, version, tmp_path)
 
     record_property("result", f"{run.verdict.name} on {run.stored.manifest.version}")
     assert run.verdict is Verdict.VALID, explain(run.stored)
+
+
+@pytest.mark.filterwarnings("error:UNKNOWN")
+def test_two_plain_servers_are_independent(cluster_factory: Callable[..., Cluster], record_property: Record) -> None:
+    install("postgres")
+    cut = cluster_factory(system="postgres")
+    other = cluster_factory(system="postgres")
+    with postgres.breaking_a_session(cut):
+        cut.network.isolate("n1", clients=True)
+        postgres.kill(other)
+    record_property("result", "independent")

@@ -110,4 +110,5 @@ def test_an_earlier_patch_release_of_the_oldest_series_is_accepted() -> None:
 @pytest.mark.parametrize("name", sorted(SHIPPED.keys() - {"konsul-go"}))
 def test_a_shipped_system_names_exact_versions(name: str) -> None:
     config = load(SystemSpec(name)).config
-    assert config.oldest_version.count(".") == config.tested_version.count(".") == 2
+    dots = 1 if name == "postgres" else 2
+    assert config.oldest_version.count(".") == config.tested_version.count(".") == dots
