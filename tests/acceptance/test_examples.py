@@ -12,12 +12,13 @@ from bench.systems.config.definition import load
 from bench.systems.config.releases import search_path
 from bench.systems.spec import SystemSpec
 from tests.acceptance.checkout import Checkout, PytestResult, install, shell_commands
-from tests.docs import ROOT
+from tests.docs import PAGES, ROOT, apply_diff, write_files
 from tests.live.applications.test_examples import ASSERTIONS
 
 Record = Callable[[str, object], None]
 
 EXAMPLES = ROOT / "examples"
+TUTORIAL = "docs/tutorials/your-application.md"
 PASSED = PytestResult("VALID")
 LIBRARIES = sorted({page.parent.name for page in EXAMPLES.glob("*/README.md")} - {"memberlist"})
 ETCD_CLIENTS = sorted(config.parent.name for config in EXAMPLES.glob("*/etcd.toml"))
@@ -77,3 +78,25 @@ def test_a_client_of_etcd_passes(example: str, tmp_path: Path, record_property: 
     (result,) = Checkout(tmp_path).run_pytest(command)
     record_property("result", result.verdict)
     assert result == PASSED
+
+
+def test_the_readmes_pool_hangs_until_it_has_a_timeout(tmp_path: Path, record_property: Record) -> None:
+    checkout = Checkout(tmp_path)
+    write_files(TUTORIAL, tmp_path)
+    test = tmp_path / "pool_test.py"
+    assert test.read_text() in PAGES["README.md"]
+    (bug,) = checkout.run_pytest(f"pytest -n0 {test.name}")
+    (fix,) = re.findall(r"(?s)```diff\n(.*?)```", PAGES[TUTORIAL])
+    apply_diff(fix, test)
+    (fixed,) = checkout.run_pytest(f"pytest -n0 {test.name}")
+    record_property("result", f"{bug.verdict}; fixed: {fixed.verdict}")
+    assert bug.verdict == "FAILED"
+    assert "Timeout" in bug.problem
+    assert fixed == PASSED
+
+
+def test_the_tutorials_web_server_passes(tmp_path: Path, record_property: Record) -> None:
+    write_files(TUTORIAL, tmp_path)
+    results = Checkout(tmp_path).run_pytest("pytest -n0 web_test.py program_test.py")
+    record_property("result", f"{results.count(PASSED)} of {len(results)} VALID")
+    assert results == [PASSED, PASSED]

@@ -83,7 +83,7 @@ def test_the_steps_of_the_guide_pass_until_they_reach_the_bug(tmp_path: Path) ->
     shutil.copy(EXAMPLES / "sentinel_failover/counter.js", tmp_path)
     write_files("docs/tutorials/your-application.md", tmp_path)
 
-    results, output = results_of(tmp_path)
+    results, output = results_of(tmp_path, "failover_test.py", "driver_test.py")
 
     verdict, failure = results.pop("test_the_counter_follows_a_failover")
     assert verdict == "FAILED", output
