@@ -12,7 +12,7 @@ pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
 PREAMBLE = """
 import ctypes, os, pathlib, psutil, pytest, signal, socket, threading
-import bench.pytest_plugin.time_limits, bench.runs.specs
+import bench.pytest_plugin.runs  # Before the limit changes, so that the recovery phase keeps its own.
 
 pytestmark = pytest.mark.cluster(nodes=1)
 

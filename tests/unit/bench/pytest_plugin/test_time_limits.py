@@ -2,6 +2,8 @@
 
 import pytest
 
+import bench.runs.runner  # noqa: F401  Before the limit changes, so that the recovery phase keeps its own.
+
 PREAMBLE = """
 import threading, unittest, pytest
 
