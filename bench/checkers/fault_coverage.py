@@ -30,10 +30,10 @@ from bench.core.timeline import (
     VersionSet,
 )
 from bench.core.verdict import NO_BENCH_FAILURE, CheckResult, Verdict
-from faults.kinds import Cut, Fault, LinkFault, MessageFaults, Reset, Target, Toxic
+from faults.kinds import Fault, LinkFault, MessageFaults, Reset, Strand, Target, Toxic
 from faults.kinds.base import NODE, combined_hits
-from faults.kinds.mechanisms import Hits
-from faults.links import CLIENT, Link, Mode
+from faults.kinds.mechanisms import UNCOUNTED, Hits
+from faults.links import CLIENT, Link
 from faults.phrases import counted, describe_links, listed
 
 MAX_LOSSES_SHOWN = 3
@@ -41,10 +41,10 @@ MAX_LOSSES_SHOWN = 3
 GAPS_PER_ROUND = 3
 """The search for the longest outage looks only at the longest gaps, because a run has a gap for every write."""
 REAL_PARTITIONS = "real partitions"
+EFFECT_OF_FAULT = "the effect of a fault"
 PRECONDITION_NOT_MET = "precondition not met"
 ALWAYS_HITS = Hits(1, NODE)
 """The hit count of a fault that keeps none, such as a kill, because it always affects its node."""
-UNCOUNTED_REFUSALS = "; the bench cannot count refused connections of your own driver, so connect before the cut"
 
 
 def faults_hit(evidence: Evidence) -> CheckResult:
@@ -71,6 +71,9 @@ def _check_hits(check: str, evidence: Evidence, *, allows_chance: bool) -> Check
     faults = [(record.fault, hits) for record, hits in evidence.derive(_hits)]
     if not faults:
         return CheckResult(check, Verdict.SKIPPED, "no fault was injected")
+    faults = [(fault, hits) for fault, hits in faults if hits.missed != UNCOUNTED]
+    if not faults:
+        return CheckResult(check, Verdict.SKIPPED, UNCOUNTED)
     if missed := _first_miss(faults, allows_chance=allows_chance):
         return CheckResult(check, Verdict.UNKNOWN, missed)
     amounts = Counter[str]()
@@ -106,6 +109,12 @@ def rounds_with_unmet_precondition(evidence: Evidence) -> list[CheckResult]:
         CheckResult(f"the precondition of {name}", Verdict.SKIPPED, why, rule=PRECONDITION_NOT_MET)
         for name, why in reasons.items()
     ]
+
+
+def uncounted_faults(evidence: Evidence) -> list[CheckResult]:
+    """Return a SKIPPED result for each fault of which the bench cannot tell whether it had an effect."""
+    phrases = dict.fromkeys(record.fault.phrase for record, hits in evidence.derive(_hits) if hits.missed == UNCOUNTED)
+    return [CheckResult(EFFECT_OF_FAULT, Verdict.SKIPPED, f"{phrase}, but {UNCOUNTED}") for phrase in phrases]
 
 
 def untracked_syscalls(evidence: Evidence) -> list[CheckResult]:
@@ -309,14 +318,11 @@ def _with_attempts(hits: Hits | None, attempts: int, began: FaultBegan) -> Hits:
         attempts = 0
     if hits.amount + attempts:
         return Hits(hits.amount + attempts, hits.unit, by_chance=True)
-    if hits.missed:
-        return hits._replace(missed=f"no traffic was seen on {faulty} while it was {began.fault.state}: {hits.missed}")
+    outlasts_its_count = isinstance(began.fault, Strand) and began.fault.forever
+    if hits.missed == UNCOUNTED or outlasts_its_count:
+        return Hits(0, hits.unit, UNCOUNTED, by_chance=True)
     missed = f"nothing was sent over {faulty} while it was {began.fault.state}, from {began.at_s:.4f}"
-    is_refusal = isinstance(began.fault, Cut) and began.fault.mode is Mode.REFUSE
-    if is_refusal and any(isinstance(link, Link) and link.source == CLIENT for link in began.targets):
-        missed += UNCOUNTED_REFUSALS
-    else:
-        missed += "; the fault tested nothing, so keep it active until traffic has tried to pass"
+    missed += "; the fault tested nothing, so keep it active until traffic has tried to pass"
     return Hits(0, hits.unit, missed, by_chance=True)
 
 

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import pytest
 
-from bench.checkers.fault_coverage import bypass_reason
+from bench.checkers.fault_coverage import EFFECT_OF_FAULT, bypass_reason
 from bench.core.evidence import Evidence
 from bench.core.verdict import CheckResult, Verdict, distinct_violations
 from bench.pytest_plugin.options import OPTIONS
@@ -54,6 +54,9 @@ def attach(
         item.user_properties.append(("cluster_note", hook_files.NOTE))
     if not verdict.exit_status and any(found.check == NO_DATA.check for found in run.results):
         item.user_properties.append(("cluster_note", DATA_NOT_CHECKED))
+    for found in run.results:
+        if found.check == EFFECT_OF_FAULT:
+            item.user_properties.append(("cluster_note", f"{found.check} was not checked: {found.reason}"))
     if verdict.exit_status:
         stored = run.stored
         view = RunView(stored, evidence(), run.results, stored.case(), list(read_log(stored)))

@@ -36,6 +36,7 @@ SKIP_NOTICES = (
     client_errors.client_errors,
     fault_coverage.without_packet_drops,
     fault_coverage.half_closes,
+    fault_coverage.uncounted_faults,
     liveness.stalls_of_the_bench,
     fault_coverage.rounds_with_unmet_precondition,
 )

@@ -13,6 +13,9 @@ from faults.active import ActiveFaults
 from faults.links import Address, Link, LinkProxy, LinkState
 from faults.nodes import DOWN, HEALTHY, Damage, NodeState
 
+UNCOUNTED = "the bench cannot count all traffic of refused, closed or permanently silent connections"
+"""The `Hits.missed` of a fault whose count of 0 proves nothing."""
+
 
 class Hits(NamedTuple):
     """A measure of what a fault has affected, such as 12 messages."""

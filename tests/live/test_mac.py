@@ -196,7 +196,7 @@ def test_a_connection_in_the_other_direction_is_no_hit(python: Python) -> None:
 
 def test_uncounted_refusals_are_not_reported_as_silence(python: Python) -> None:
     done = python(*PYTEST, "test_links.py::test_refusal")
-    assert "only Linux counts refused connections" in done.stdout
+    assert "the bench cannot count" in done.stdout
 
 
 def test_init_warns_before_the_config_is_filled_in(python: Python) -> None:
@@ -217,4 +217,4 @@ def test_a_variable_selects_the_portable_host_on_linux(terminal: Terminal) -> No
     (terminal.folder / "test_links.py").write_text(LINK_TESTS)
     done = subprocess.run(argv, cwd=terminal.folder, env=environment, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout
-    assert "only Linux counts refused connections" in done.stdout
+    assert "the bench cannot count" in done.stdout

@@ -108,7 +108,9 @@ class LiveDisks(Disks):
                 copy_data(plan.data / name, plan.folder / f"power-loss-{at_s:.1f}" / name, MAX_KEPT_BYTES)
 
     def _is_stateless(self, node: str) -> bool:
-        """Return whether the node's role in the system config, such as proxy, stores no files while another does."""
+        """Return whether the node may store nothing: it is a plain server, or only other roles store files."""
+        if self._system.definition.is_one_server:
+            return True
         stateful_roles = {role for other, role in self._system.definition.roles.items() if self.state(other)}
         return bool(stateful_roles) and self._system.definition.roles[node] not in stateful_roles
 

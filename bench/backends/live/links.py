@@ -21,7 +21,7 @@ from bench.systems.protocol import NodePlan
 from faults import stalls
 from faults.active import ActiveFaults
 from faults.host import host
-from faults.kinds.mechanisms import Hits, Links
+from faults.kinds.mechanisms import UNCOUNTED, Hits, Links
 from faults.links import CLIENT, UP, Address, Link, LinkProxy, LinkState, Mode, Route
 from faults.network.child_sockets import why_no_packet_drops
 from faults.network.datagrams import DatagramRelay
@@ -34,7 +34,6 @@ CLIENT_BYPASS_ADVICE = (
     "or make each node advertise its proxy, whose address is {public} in the system's config"
 )
 ROLE_ADVICE = "faults do not reach an application's own ports; define the program in [roles]"
-UNSEEN_REFUSALS = "only Linux counts refused connections; cut while a connection is open, or choose another mode"
 ACTIVITY_INTERVAL_S = 0.25
 IDLE_ACTIVITY_INTERVAL_S = 1.0
 """The interval between traffic samples once no fault has changed for `IDLE_AFTER_S`. `up` may run all day."""
@@ -238,11 +237,22 @@ class LiveLinks(Links):
         units = _units_of(effect.on_port(port))
         before = {unit: self._traffic(links, unit, port) for unit in units}
         is_uncounted = "byte" in units and "byte_counts" in host.LACKS
-        open_before = self.proxies.count_connections(links, port) if is_uncounted else Counter[Link]()
+        open_before = self.proxies.count_connections(links, port) if "byte" in units else Counter[Link]()
+        of_applications = [link.reverse for link in links if link.target in self._applications]
+        dials_before = self.proxies.traffic(of_applications, "connection", port)
         self._have_been_faulty.update(links)
         has_clients = any(CLIENT in link for link in links)
         if has_clients:
             self._scan_client_links(also_watch=links)
+
+        def may_have_hit(some: Sequence[Link]) -> bool:
+            if "connection" not in units:  # The kernel counts every dropped packet.
+                return False
+            if "interceptor" in host.LACKS or any(CLIENT in link for link in some):  # Nothing sees their `connect`.
+                return True
+            dials = self.proxies.traffic(of_applications, "connection", port) - dials_before
+            closed = open_before - self.proxies.count_connections(links, port)  # Their byte counters are gone.
+            return any(dials[link.reverse] or closed[link] for link in some)
 
         def hits(some: Sequence[Link]) -> Hits:
             if has_clients:
@@ -254,9 +264,10 @@ class LiveLinks(Links):
                     return Hits(amount, unit)
             if is_uncounted:  # Toxiproxy's own metrics count the bytes of a connection only once it has closed.
                 affected = open_before | self.proxies.count_connections(links, port)
-                return Hits(sum(affected[link] for link in some), "connection")
-            if effect.cut is Mode.REFUSE and "interceptor" in host.LACKS:
-                return Hits(0, units[0], UNSEEN_REFUSALS, by_chance=True)
+                if amount := sum(affected[link] for link in some):
+                    return Hits(amount, "connection")
+            if may_have_hit(some):
+                return Hits(0, units[0], UNCOUNTED, by_chance=True)
             return Hits(0, units[0])
 
         return hits

@@ -147,15 +147,15 @@ def test_one_short_request_of_the_test_past_its_link_is_an_error(tmp_path: Path)
     assert "by the test's own process" in run.decisive.reason
 
 
-def test_a_refusal_that_the_bench_cannot_count_is_unknown_with_advice(tmp_path: Path) -> None:
+def test_a_refusal_that_the_bench_cannot_count_is_skipped(tmp_path: Path) -> None:
     def body(cluster: Cluster) -> None:
         with cluster.network.cutting(cuts.between(CLIENT, "n1"), Mode.REFUSE):
             assert not responds(cluster.client_address("n1"))
 
     run = run_once(body, tmp_path, config=TWO_PORTS)
     (result,) = (result for result in run.results if result.check == "faults_hit")
-    assert result.verdict is Verdict.UNKNOWN
-    assert "connect before the cut" in result.reason
+    assert result.verdict is Verdict.SKIPPED
+    assert "cannot count" in result.reason
 
 
 def test_a_subscriber_that_only_receives_past_its_link_is_named(tmp_path: Path) -> None:

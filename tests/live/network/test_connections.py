@@ -274,7 +274,7 @@ def test_a_delay_that_only_the_users_own_socket_meets_has_hit(closes: bool, clus
                 assert own.recv(1) == b""
 
 
-def test_a_delay_that_an_idle_socket_does_not_meet_has_missed(tmp_path: Path) -> None:
+def test_a_delay_that_an_idle_socket_does_not_meet_is_no_hit(tmp_path: Path) -> None:
     def scenario(cluster: Cluster) -> None:
         with Session(cluster.client_address("n1")) as own:
             own.call("first")
@@ -282,4 +282,4 @@ def test_a_delay_that_an_idle_socket_does_not_meet_has_missed(tmp_path: Path) ->
                 call(cluster.client_address("n2"))
 
     run = run_messengers(scenario, tmp_path)
-    assert "nothing was sent over client->n1 while it was delayed" in result_of(run, "faults_hit").reason
+    assert "cannot count" in result_of(run, "faults_hit").reason
