@@ -168,13 +168,15 @@ def _violation_event(result: CheckResult, at_s: float) -> Event:
 
 
 def _with_essentials(result: CheckResult, evidence: Evidence, events: list[Event], at_s: float) -> list[Event]:
-    """For a failed test, mark events to always show: the last two elections and the starts of faults active at `at_s`.
+    """For a failed test, mark events to always show: the last two elections, the last fault and the active ones.
 
-    A wait fails only at its timeout, which can be long after both.
+    A wait fails only at its timeout, which can be long after them.
     """
     if result.verdict is not Verdict.FAILED:
         return events
     essential = [event for event in events if event.kind is EventKind.ELECTED][-2:]
+    for kinds in (FAULT_STARTS, FAULT_ENDS):
+        essential += [event for event in events if event.kind in kinds][-1:]
     for period in fault_periods(evidence.timeline):
         if period.since_s <= at_s <= period.until_s:
             later = [event for event in events if event.kind in FAULT_STARTS and event.at_s >= period.since_s]

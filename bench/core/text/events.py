@@ -333,7 +333,7 @@ def of_black_box(evidence: Evidence) -> Iterator[Event]:
     for record in evidence.timeline:
         if isinstance(record, timeline.Started):
             if record.node in started:
-                yield from of_timeline([record])
+                yield from (event._replace(kind=EventKind.UP) for event in of_timeline([record]))
             started.add(record.node)
         elif isinstance(record, timeline.Remark):
             yield Event(record.at_s, ("bench",), f"noted: {record.words}")

@@ -9,7 +9,7 @@ import pytest
 from bench.checkers.notes import with_notes
 from bench.core.analysis.periods import active_faults
 from bench.core.evidence import Evidence
-from bench.core.timeline import ApplicationStarted, ApplicationStopped, ScenarioEnded, Started, Status
+from bench.core.timeline import ApplicationStarted, ApplicationStopped, Killed, ScenarioEnded, Started, Status
 from bench.core.verdict import CheckResult, Verdict
 from bench.report.brief import events
 from bench.report.causes import black_box_causes, select_causes
@@ -94,6 +94,7 @@ def test_a_failed_test_shows_the_active_faults_and_the_leader_change_however_old
         "n1 reported the role Leader",
         "worker lost the links with n1",
         "n2 reported the role Leader",
+        "worker was paused",
         "worker was no longer paused",
     ]
 
@@ -129,3 +130,12 @@ def test_the_last_lines_of_an_application_lead_the_log_of_a_failed_test(tmp_path
 )
 def test_the_link_summary_has_the_endpoints_with_faulty_links(cut: Collection[Link], summary: list[str]) -> None:
     assert list(summarize_links(NODES, {link: ["cut"] for link in cut}, 80)) == summary
+
+
+def test_a_failed_test_shows_its_last_fault_even_after_a_long_wait() -> None:
+    timeline = in_order(Started(0, "n1"), *active(Kill("n1"), 1, 2), Killed(1, "n1"), Started(2, "n1"))
+    failed = CheckResult("test", Verdict.FAILED, "timed out", 60)
+
+    explanation = black_box_causes(failed, Evidence((), {}, timeline), 60)
+
+    assert [event.at_s for event in explanation.events[:-1]] == [1, 2]
