@@ -1,27 +1,27 @@
 """Verdicts for runs in which other clients sent requests that are not in the history.
 
-A failed check runs again without the reads that such a client's decoded write, or a key declared as shared, excuses
-(see `waivers`). The second result replaces the first. An undecodable write excuses nothing. But it may have changed
-anything, so a violation that it could explain is unproven, and becomes an ERROR.
+The bench checks the keys that it wrote. A failed check runs again without the keys that the test has declared as
+shared. If it then fails only on keys that the test has named, another client may be the cause, so it is an ERROR.
 """
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import replace
 
 from bench.checkers.waivers import waive
-from bench.core.analysis.other_clients import DISCOVERY, UnrecordedWrites
+from bench.core.analysis.other_clients import UnrecordedWrites, unrecorded_writes
 from bench.core.evidence import Evidence
-from bench.core.timeline import RecordingBegan, UnrecordedRequest
+from bench.core.operations import Access
+from bench.core.timeline import KeysExposed, RecordingBegan, RecoveryBegan, UnrecordedRequest
 from bench.core.verdict import CheckResult, Verdict
 from bench.core.workload import KeyState, WasWritten
 from faults.phrases import counted
 
-DECLARE = "pass the keys that your own clients write to cluster.share_keys(...); all other keys are then checked"
+REPLAY = "use `replay` to repeat the commands without that client"
 RECORD = "put its writes inside `cluster.record`, and connect to client_address(node, recorded=True)"
 DECLARE_REQUEST = (
-    "if a request of yours stopped or removed the node, use cluster.shutdown or cluster.remove_member, "
-    "or declare that request as `stop` or `leave` in your own config (see `extends`)"
+    'if your own client stopped or removed a node, send that request inside cluster.record("shutdown", node="n1") '
+    'or cluster.record("leave", "n3", node="n1")'
 )
 
 
@@ -44,17 +44,16 @@ def unless_explained(
         waivers[state] = waive(state, evidence)
         return bool(waivers[state])
 
-    earlier = writes.until(detected_s)
     rest = check_again(is_waived)
     if rest is None:
-        return _as_unproven(violation, earlier, RECORD)
+        is_proven = writes.first_s > -math.inf and detected_s <= writes.undeclared_s
+        return violation if is_proven else _as_unproven(violation, evidence, RECORD)
     if rest.verdict.is_violation:
         proof = check_again(lambda state: is_waived(state) or writes.may_explain(state))
         if proof is not None and proof.verdict.is_violation:
-            note = f"other clients sent {_summary(earlier)}, which cannot explain this"
-            rest = replace(proof, notes=(*proof.notes, note)) if earlier else proof
+            rest = proof
         else:
-            rest = _as_unproven(rest, writes.until(rest.at_s or math.inf), DECLARE)
+            rest = _as_unproven(rest, evidence, _advice_to_share(rest.objects))
     elif rest.verdict is Verdict.UNKNOWN:  # Their keys were not read back.
         rest = replace(
             rest, verdict=Verdict.SKIPPED, reason="other clients wrote some keys last; the rest show no violation"
@@ -63,30 +62,49 @@ def unless_explained(
 
 
 def with_advice_on_requests(result: CheckResult, evidence: Evidence) -> CheckResult:
-    """Return the result, with advice if it is a crash or outage after a request that the bench could not decode."""
-    earlier = (request for request in evidence.records(UnrecordedRequest) if request.at_s <= (result.at_s or 0))
-    if result.verdict in (Verdict.CRASH, Verdict.OUTAGE) and not all(request.is_understood for request in earlier):
-        return replace(result, advice=(DECLARE_REQUEST, *result.advice))
+    """Return a crash or an outage with advice if the test has its own client, or an ERROR if that may be the cause."""
+    if result.verdict is Verdict.OUTAGE and (keys := _unreadable_keys(result, evidence)):
+        return _as_unproven(result, evidence, _advice_to_share(keys))
+    has_client = any(exposure.at_s <= (result.at_s or 0) for exposure in evidence.records(KeysExposed))
+    if result.verdict in (Verdict.CRASH, Verdict.OUTAGE) and has_client:
+        return replace(result, advice=(*result.advice, DECLARE_REQUEST))
     return result
 
 
-def _as_unproven(violation: CheckResult, requests: list[UnrecordedRequest], advice: str) -> CheckResult:
-    reason = f"{violation.reason}; this is unproven, because other clients sent {_summary(requests)}; {advice}"
+def _unreadable_keys(outage: CheckResult, evidence: Evidence) -> set[str]:
+    """Return the keys that another client may have made unreadable, as by a change of type, if nothing else failed."""
+    writes = unrecorded_writes(evidence)
+    if math.isinf(writes.undeclared_s):
+        return set()
+    since_s = outage.since_s or 0
+    for began in evidence.records(RecoveryBegan):
+        if since_s - evidence.settings.deadline_s <= began.at_s <= since_s:  # Its write shows that the node serves.
+            since_s = began.at_s
+    during = [op for op in evidence.history if since_s <= op.invoked_s <= (outage.at_s or math.inf)]
+    if not any(op.ok for op in during):
+        return set()
+    reads = [op for op in during if op.request.access in (Access.LINEARIZABLE_READ, Access.STALE_READ)]
+    readable = {key for op in reads if op.ok for key in op.request.objects}
+    suspects = set[str]()
+    for last in {op.node: op for op in reads}.values():
+        unread = set(last.request.objects) - readable
+        exposed = {key for key in unread if writes.may_explain(KeyState(key, last.completed_s))}
+        if not last.ok and not exposed and last.node in outage.nodes:
+            return set()
+        suspects |= exposed
+    return suspects
+
+
+def _advice_to_share(keys: Collection[str]) -> str:
+    arguments = ", ".join(map(repr, sorted(keys))) or "..."
+    return f"if yours did, add cluster.share_keys({arguments}) to the test, and otherwise cluster.share_keys()"
+
+
+def _as_unproven(violation: CheckResult, evidence: Evidence, advice: str) -> CheckResult:
+    if any(evidence.records(UnrecordedRequest)):
+        advice = REPLAY
+    reason = f"{violation.reason}; this is unproven, because another client may have changed the data; {advice}"
     return replace(violation, verdict=Verdict.ERROR, reason=reason)
-
-
-def _summary(requests: list[UnrecordedRequest]) -> str:
-    """Return a phrase with the number of requests and an example: the last undecodable one, or else the last."""
-    count = counted(len(requests), "unrecorded request")
-    if not requests:
-        return count
-    last = max(requests, key=lambda request: (not request.is_understood, request.at_s))
-    what = last.command or "one that the bench cannot decode"
-    if last.keys and last.keys[0] not in what:
-        what += f" of {last.keys[0]!r}"
-    if last.command not in ("", DISCOVERY) and not last.is_understood:
-        what += ", which may write any key"
-    return f"{count}, such as {what} (to {last.node} at {last.at_s:.4f})"
 
 
 def with_note_on_blocks(result: CheckResult, evidence: Evidence) -> CheckResult:

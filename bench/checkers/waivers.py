@@ -1,6 +1,6 @@
 """The table of waivers: the only reasons for which a crash, an outage or a changed key does not fail a run.
 
-A waiver needs positive evidence: a declaration by the user, a fault that the bench injected, or a decoded request that
+A waiver needs positive evidence: a declaration by the user, a fault that the bench injected, or a recorded request that
 can cause exactly this symptom. Each predicate returns the evidence that it has found, for the reports, or else "".
 docs/reference/results.md lists the waivers for users.
 """
@@ -21,7 +21,7 @@ from bench.checkers.logs import (
 )
 from bench.checkers.notes import has_expected_log_line, recent_faults, recent_window_s
 from bench.core.analysis.membership import Membership
-from bench.core.analysis.other_clients import stop_requests, unrecorded_writes
+from bench.core.analysis.other_clients import unrecorded_writes, was_asked_to_stop
 from bench.core.analysis.periods import Period, after_awake, periods_of, process_start_s
 from bench.core.evidence import Evidence
 from bench.core.expected import LEADER_DISK_HANG, Expected
@@ -31,17 +31,14 @@ from bench.core.timeline import (
     Logged,
     PortTaken,
     RecoveryFinished,
-    RequestEffect,
     ShutDown,
     StallOutcome,
     Started,
     Stopped,
-    UnrecordedRequest,
-    value_digest,
 )
 from bench.core.verdict import CheckResult
 from bench.core.workload import KeyState
-from faults.kinds import ClockDrift, ClockJump, DamagedFile, DiskLoss, Fault, Pause, SlowDisk
+from faults.kinds import DamagedFile, DiskLoss, Fault, Pause, SlowDisk
 
 LATE_LINES_S = 1.0
 """The last lines of a process may reach the bench this long after its exit."""
@@ -52,8 +49,6 @@ BUG_STATUSES = ("hang", None, -7, -11, SHELL_OFFSET + 7, SHELL_OFFSET + 11)
 """A hang, an exception in a simulated node, SIGBUS and SIGSEGV."""
 HANG_S = 20.0
 """A process that still exists this long after its panic has hung. Multiplied by the timeout scale."""
-EARLY_EXPIRY_S = 1.0
-"""The tolerance for a key that expires early, because a node may round its time to live."""
 
 
 class CrashEvent(NamedTuple):
@@ -243,7 +238,7 @@ def _is_deliberate_exit(crash: CrashEvent) -> bool:
     return crash.end is not None and not has_bug_status and not BUG_LINES.search(crash.output)
 
 
-# Decoded requests
+# Recorded requests
 
 
 def _removed_node(crash: CrashEvent, evidence: Evidence) -> str:
@@ -259,11 +254,11 @@ def _removed_node(crash: CrashEvent, evidence: Evidence) -> str:
 
 
 def _requested_stop(crash: CrashEvent, evidence: Evidence) -> str:
-    """Return a phrase for another client's shutdown request that explains an exit with status 0, or ""."""
+    """Return the node's name if it exited with status 0 after a shutdown request that the test recorded, or ""."""
     exited = _plain_exit(crash)
     if exited is None or exited.exit_code != 0:
         return ""
-    return next((f"{request.command} to {crash.node}" for request in stop_requests(exited, evidence)), "")
+    return crash.node if was_asked_to_stop(exited, evidence) else ""
 
 
 def _plain_exit(crash: CrashEvent) -> Exit | None:
@@ -272,33 +267,6 @@ def _plain_exit(crash: CrashEvent) -> Exit | None:
         return None
     assert isinstance(crash.end, Exit)
     return None if crash.end.exit_code in SIGNALS else crash.end
-
-
-def _other_write(state: KeyState, evidence: Evidence) -> str:
-    """Describe a write by a client outside the history that explains the key's state, or return "" if none does."""
-    for request in unrecorded_writes(evidence).writes_to(state.key, state.since_s, state.until_s):
-        if _can_cause(request, state, evidence):
-            return f"{request.command} of {state.key!r}" if state.key in request.keys else request.command
-    return ""
-
-
-def _can_cause(request: UnrecordedRequest, state: KeyState, evidence: Evidence) -> bool:
-    if state.is_condition:  # Every write changes the key's version.
-        return True
-    if state.value is None:
-        deletes = request.effect in (RequestEffect.DELETE, RequestEffect.SET_OR_DELETE)
-        is_due = request.at_s + request.ttl_s <= state.until_s + EARLY_EXPIRY_S
-        return deletes and (is_due or evidence.derive(_has_wrong_clock))
-    digest = value_digest(state.value.encode(errors="replace"))
-    if request.digests and (state.is_recorded_value or digest in unrecorded_writes(evidence).digests):
-        return digest in request.digests
-    if not state.is_recorded_value:  # The system config's client may decode values, so digests cannot be compared.
-        return request.effect is not RequestEffect.DELETE
-    return request.effect in (RequestEffect.SET, RequestEffect.SET_OR_DELETE)
-
-
-def _has_wrong_clock(evidence: Evidence) -> bool:
-    return any(periods_of(evidence, ClockDrift, ClockJump))
 
 
 # Failures that the run reports as ERROR
@@ -373,7 +341,6 @@ WAIVERS = (
     Waiver("damaged node", Outage, _damaged_node),
     Waiver("removed node", CrashEvent, _removed_node),
     Waiver("requested stop", CrashEvent, _requested_stop),
-    Waiver("other client's write", KeyState, _other_write),
     Waiver("failed start", CrashEvent, _failed_start),
     Waiver("declared crash", CrashEvent, _declared_crash),
     Waiver("declared outage", Outage, _declared_outage),

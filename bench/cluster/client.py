@@ -8,6 +8,7 @@ from typing import Any, get_type_hints
 from msgspec.structs import replace
 
 from bench.cluster.backend.protocol import Backend
+from bench.core.analysis.other_clients import SHUTDOWN
 from bench.core.history import as_declared
 from bench.core.operations import (
     Access,
@@ -170,9 +171,9 @@ class Recorded:
 def recording(backend: Backend, client: int, node: str, request: Invoke) -> Iterator[Recorded]:
     """Record the block as one operation in the history. Raises UserError if an argument or the result is invalid."""
     declared = _as_workload_request(request, backend)
+    backend.state.name_keys(declared)
     recorded = Recorded()
     number = backend.history.invoked(client, node, declared, backend.now_s)
-    backend.history.open_blocks[number] = declared
     response = Response(Outcome.UNKNOWN, "the result is invalid")
     try:
         try:
@@ -190,7 +191,6 @@ def recording(backend: Backend, client: int, node: str, request: Invoke) -> Iter
         except ValueError as error:
             raise UserError(f"cannot record {recorded.result!r:.40} for {request.function}; set {error}") from None
     finally:
-        del backend.history.open_blocks[number]
         if recorded.failure is not None:
             response = Response(Outcome.FAILED, recorded.failure)
         backend.history.completed(number, response, backend.now_s)
@@ -203,6 +203,12 @@ def _as_workload_request(request: Invoke, backend: Backend) -> Request:
     """
     has_keys = backend.supports("put")
     match request.function, request.arguments:
+        case "shutdown", ():
+            return SHUTDOWN
+        case "leave", (node,) if node in backend.nodes:
+            return Leave(node)
+        case "join", (node,) if node in backend.nodes:
+            return Join(node)
         case "get", (key,) if has_keys:
             return Get(key, Freshness.LINEARIZABLE if request.access is Access.LINEARIZABLE_READ else Freshness.STALE)
         case "delete", (key,) if has_keys:

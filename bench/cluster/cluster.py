@@ -566,6 +566,7 @@ class Cluster:
         def send(request: Request) -> Operation:
             self.injector.keep_on_failure.run_deferred()
             request = request.renamed(self.resolve)
+            self.backend.state.name_keys(request)
             try:
                 number = idle_numbers.pop()
             except IndexError:  # A client of the history has one request in flight at most.
@@ -590,6 +591,7 @@ class Cluster:
             write = cluster.wait_until(response, "the old leader responds")
         """
         request = request.renamed(self.resolve)
+        self.backend.state.name_keys(request)
         completed: list[Operation] = []
 
         def send_once() -> OpGenerator:
@@ -632,7 +634,7 @@ class Cluster:
         elif isinstance(workload, str):
             generators = self._generators_of(workload, clients, retries=retries)
         else:
-            generators = list(workload)
+            generators = list(map(self._naming_keys, workload))
         # The clients resolve "leader" and "follower" for each request.
         names = self.injector.name_followers(nodes or self.nodes)
         targets = [node if node in ROLES else self.resolve(node) for node in names]
@@ -640,6 +642,15 @@ class Cluster:
         group.start()
         self.background_clients.append(group)
         return group
+
+    def _naming_keys(self, generator: OpGenerator) -> OpGenerator:
+        with contextlib.suppress(StopIteration):
+            request = next(generator)
+            while True:
+                if isinstance(request, Request):
+                    self.backend.state.name_keys(request)
+                operation = yield request
+                request = generator.send(operation)
 
     def run_clients(
         self, workload: str | Sequence[OpGenerator] | None = None, **options: Any
@@ -679,12 +690,14 @@ class Cluster:
         `port` names another of the system config's ports, as in ``cluster.client_address("n1", "sentinel")``. A port
         that is not for clients has no client link, so its own address is returned. Raises UserError for an unknown one.
 
-        The checks skip keys that your client writes outside `record`; see `share_keys`. With `recorded`, you guarantee
-        that every write is inside `record`, and the bench does not inspect the traffic.
+        If your client changes keys that the bench wrote, pass them to `share_keys`. With `recorded`, you guarantee that
+        every write is inside `record`, so a wrong key is INVALID instead of an ERROR.
         """
-        routes = self.backend.links.client_routes(self.resolve(node), recorded=recorded)
+        routes = self.backend.links.client_routes(self.resolve(node))
         routes.setdefault("client", next(iter(routes.values())))
         _, address = routes[require_known("port", port or next(iter(routes)), routes)]
+        if not recorded:
+            self.backend.state.note_other_client()
         return address
 
     def spawn(
@@ -717,6 +730,7 @@ class Cluster:
         env = env or {}
         variables = {variable: str(value) for variable, value in env.items() if value is not None}
         unset = env.keys() - variables.keys()
+        self.backend.state.note_other_client()
         self.injector.spawn(name, Launch(tuple(map(str, command)), variables, str(folder), unset))
         self._processes[name] = Process(name, self.backend, self)
         return self._processes[name]
@@ -743,9 +757,9 @@ class Cluster:
         ``operation.fail("why")`` records that it had no effect, and an exception leaves its outcome unknown. `access`
         states whether the operation writes or reads. Each thread or asyncio task counts as one client.
 
-        For the built-in checks, a write counts as unrecorded if no workload has its function, or if its traffic does
-        more than the block declares, such as a "put" with a time to live. Raises UserError for an argument of the wrong
-        type.
+        If no workload has the function of a write, the built-in checks skip the key in its first argument. If your
+        client stops or removes a node, use ``record("shutdown", node="n1")`` or ``record("leave", "n3", node="n1")``.
+        Raises UserError for an argument of the wrong type.
         """
         caller = _task_or_thread()
         if caller not in self._client_by_caller:
@@ -756,12 +770,12 @@ class Cluster:
         return self.injector.must_enter(block, f"record({function!r}) recorded nothing")
 
     def share_keys(self, *keys: str) -> None:
-        """Declare that your own clients and applications write these keys, and none of the test's others.
+        """Declare that your own clients and applications write these keys.
 
             cluster.share_keys("visits", "session:*")
 
-        The checks skip these keys for the whole run. A ``*`` matches any text. The call is needed only where the bench
-        cannot decode the requests, as under TLS. Without arguments, it declares that they write none of the keys.
+        The checks and the final reads skip these keys for the whole run. A ``*`` matches any text. Without arguments,
+        it declares that your clients change no further key of the bench, so a wrong one is INVALID instead of an ERROR.
         """
         self.timeline.record(KeysShared(self.now_s, keys))
 

@@ -128,8 +128,10 @@ class Network:
         """
         addresses: dict[Address, Address] = {}
         for node in self._backend.nodes:
-            routes = self._backend.links.client_routes(node, recorded=recorded).values()
+            routes = self._backend.links.client_routes(node).values()
             addresses |= {own: public for own, public in routes if own != public}
+        if not recorded:
+            self._backend.state.note_other_client()
         return addresses
 
     def ports(self, node: str) -> list[str]:

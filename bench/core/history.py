@@ -60,8 +60,6 @@ class History:
         """The operators' requests by number, which saves a search through a long history."""
         self.writes: list[Operation] = []
         """The acknowledged writes, in the order of their responses."""
-        self.open_blocks: dict[int, Request] = {}
-        """The requests in flight that the user's own client sends inside ``with cluster.record(...)``, by number."""
 
     def invoked(self, client: int, node: str, request: Request, at_s: float) -> int:
         """Record a request before it is sent, and return its number. Raises UserError for invalid arguments."""

@@ -5,7 +5,6 @@ Checks select records by their class and fields. A record's `phrase` is only for
 
 import functools
 import operator
-import zlib
 from collections.abc import Callable, Iterable, Iterator
 from enum import StrEnum, auto
 from typing import Any, TypeVar, cast
@@ -339,8 +338,6 @@ class Ready(Record, frozen=True):
     startup_s: float
     has_workload: bool = True
     """False if the system config has no requests for clients."""
-    may_encode_values: bool = False
-    """Whether the user's client file may encode values, so that the bytes sent differ from the history."""
     is_forming: bool = False
     """Whether the test has yet to start the nodes. A second record follows once the cluster has formed."""
 
@@ -501,47 +498,8 @@ class Logged(NodeRecord, frozen=True):
         return f"logged: {self.line}"
 
 
-class RequestEffect(StrEnum):
-    """The effect of an external client's request on the keys it names, or on a node."""
-
-    UNKNOWN = auto()
-    """The effect is unknown, as for a script. The keys may still be known."""
-    SET = auto()
-    DELETE = auto()
-    SET_OR_DELETE = auto()
-    """It can do both, as a write with a time to live does."""
-    STOP = auto()
-    """It shuts down the node that gets it."""
-    REMOVE_MEMBER = auto()
-    NONE = auto()
-    """It changes no key, and takes no node out of service, as with a join or a snapshot."""
-
-
-def value_digest(value: bytes) -> int:
-    """Return a value's CRC-32. Runs store it for outside clients' writes, so that checks can recognize the value."""
-    return zlib.crc32(value)
-
-
 class UnrecordedRequest(NodeRecord, frozen=True):
-    """The arrival of a request from a client outside the bench. It is not in the history and may be a write."""
-
-    number: int
-    command: str = ""
-    """Its name in its protocol, such as INCR, or "" if the bench cannot decode it."""
-    keys: tuple[str, ...] = ()
-    ranges: tuple[tuple[str, str], ...] = ()
-    """The key ranges that it also writes, as (start, end) pairs. An empty end means unbounded."""
-    is_understood: bool = False
-    """Whether it changes no data but `keys` and `ranges`."""
-    is_in_block: bool = False
-    """Whether it arrived during a ``with cluster.record(...)`` block that does not fully declare its effect."""
-    effect: RequestEffect = RequestEffect.UNKNOWN
-    digests: tuple[int, ...] = ()
-    """The `value_digest` of each value that it sets. Empty if any is unknown, as for INCR."""
-    member: str = ""
-    """The node that it removes, or "" if the request gives only an ID or an address."""
-    ttl_s: float = 0.0
-    """The time to live that it sets, or 0 if absent or unknown."""
+    """The first request of a user's tool under `up` that did not become a step. From now on, any key may change."""
 
 
 class UnrecordedResponse(Record, frozen=True):
@@ -551,12 +509,14 @@ class UnrecordedResponse(Record, frozen=True):
     is_refusal: bool = False
 
 
-class AddressDiscovered(NodeRecord, frozen=True):
-    """A node revealed an unmonitored port to a client outside the bench, whose writes may now go unseen."""
+class KeysExposed(Record, frozen=True):
+    """The test has a client of its own, which from now on may change these `keys` that the test has named."""
+
+    keys: tuple[str, ...] = ()
 
 
 class KeysShared(Record, frozen=True):
-    """The test's declaration that its own clients write only the keys matching `patterns`, which checks then skip."""
+    """The declaration that other clients write the keys matching `patterns`. If empty, they write no further keys."""
 
     patterns: tuple[str, ...]
 
@@ -768,9 +728,7 @@ FREQUENT = (
     StateDigest,
     Logged,
     DiskFailed,
-    UnrecordedRequest,
     UnrecordedResponse,
-    AddressDiscovered,
     Overloaded,
     UserCommand,
 )

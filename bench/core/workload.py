@@ -39,17 +39,10 @@ Unread = Callable[[Evidence, Collection[str], float], Sequence[Request]]
 
 
 class KeyState(NamedTuple):
-    """A key's value as one request observed it, and the interval in which a write must have set that value."""
+    """A key as one request observed it. The write that it saw took effect by `until_s`."""
 
     key: str
-    since_s: float
     until_s: float
-    value: str | None = None
-    """None if the key was missing."""
-    is_recorded_value: bool = False
-    """Whether a write of the history has this value."""
-    is_condition: bool = False
-    """Whether a conditional write tested the key, so that `value` is not known."""
 
 
 WasWritten = Callable[[KeyState], bool]

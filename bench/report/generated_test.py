@@ -9,9 +9,8 @@ from msgspec.structs import replace
 from bench.checkers.fault_coverage import coverage_of
 from bench.cluster.round_engine.modifiers import MODIFIERS
 from bench.core.case import PROFILES, Case, Rounds, Settings
-from bench.core.evidence import Evidence
 from bench.core.steps import Administer, Inject, Restart, Send, Spawn, Step, Steps
-from bench.core.timeline import UnrecordedRequest, UserCommand
+from bench.core.timeline import UnrecordedRequest
 from bench.core.verdict import CheckResult, Verdict, first_violation
 from bench.core.violation import StoredViolation
 from bench.report.terminal import relative_path, system_of
@@ -116,7 +115,7 @@ def as_test(run: StoredRun, file: Path | None = None) -> GeneratedTest:
     warnings = [] if violation else _why_it_may_pass(case.body.steps, found)
     if case.applications:
         about.append(WITH_APPLICATIONS)
-    elif _lacks_requests(run.evidence()):
+    elif any(run.evidence().records(UnrecordedRequest)):
         warnings.append(INCOMPLETE)
     settings = Settings().with_timeout_scale(manifest.timeout_scale).with_disk(case.settings.disk)
     source = write_test(
@@ -126,11 +125,6 @@ def as_test(run: StoredRun, file: Path | None = None) -> GeneratedTest:
         marker=_marker(case, manifest, settings if manifest.kind is RunKind.UP and manifest.profile else case.settings),
     )
     return GeneratedTest(source, tuple(warnings))
-
-
-def _lacks_requests(evidence: Evidence) -> bool:
-    recorded = {command.request_number for command in evidence.records(UserCommand)}
-    return any(request.number not in recorded for request in evidence.records(UnrecordedRequest))
 
 
 def _test_of_finding(case: Case, violation: StoredViolation, manifest: Manifest) -> GeneratedTest:

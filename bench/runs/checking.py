@@ -33,7 +33,7 @@ from bench.runs.store import CheckResults, RunState, StoredRun
 from bench.workloads import WORKLOADS, Provider, default_workload, supported_workloads
 from bench.workloads.custom import OWN_CHECK
 from bench.workloads.key_value import CLIENTS
-from bench.workloads.key_value.unrecorded import without_uncheckable_reads
+from bench.workloads.key_value.unrecorded import without_shared_keys, without_uncheckable_reads
 from bench.workloads.queue import no_message_is_lost
 
 LIMIT_S = 120.0
@@ -196,6 +196,8 @@ def _on_objects_in_use(history: Sequence[Operation], since_s: float) -> tuple[Op
 def _results_of(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck) -> Iterator[CheckResult]:
     for check in checks:
         examined = without_uncheckable_reads(evidence) if check in CLIENTS else evidence
+        if check in WORKLOADS["eventual"].final_checks:
+            examined = without_shared_keys(evidence)
         for result in run(check, examined):
             if result.verdict.is_violation:
                 result = _despite_other_clients(result, check, examined, run)

@@ -20,7 +20,7 @@ from bench.systems.spec import SystemSpec
 from faults.host import host
 from faults.unpatched import now
 
-FORMAT = 8
+FORMAT = 9
 """The version of a run's files and of the JSON output."""
 
 ROOT = Path(__file__).parents[2]

@@ -234,7 +234,8 @@ class Session:
             return self._simulated
         assert self._recording is not None
         server = find_server(lambda _: None)
-        return LiveCluster(plan, self._recording, server=server, **options)
+        is_interactive = spec.manifest.kind is RunKind.UP
+        return LiveCluster(plan, self._recording, server=server, is_interactive=is_interactive, **options)
 
     @property
     def folder(self) -> Path:

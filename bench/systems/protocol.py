@@ -24,7 +24,6 @@ from bench.core.operations import Operation, Request, Response
 from bench.core.status import DEFAULT_KEY, NodeStatus
 from bench.core.workload import Workload
 from bench.systems.direct_traffic import DirectTraffic
-from bench.systems.wire.http_api import HttpApi
 from faults.disk.data_loss import DiskModel
 from faults.disk.power_loss import SyncTracker
 from faults.install.go_build import ReportStep
@@ -45,7 +44,7 @@ class NodePlan:
     proxy: Address
     """The address of the client link for the bench's own clients."""
     external: Address
-    """The address that users see, for clients outside the bench (`bench.backends.live.external_clients`)."""
+    """The address that users see. It differs from `proxy` only under `up` (`bench.backends.live.external_clients`)."""
     peer: Address
     folder: Path
     trace: Path
@@ -161,10 +160,8 @@ class SystemDefinition(abc.ABC):
     """The time after which a node drops an unreachable peer, if the system config states it."""
     http_scheme = ""
     """The scheme of the URL that is shown for a node, or "" unless clients use HTTP."""
-    http_api = HttpApi()
-    """The HTTP requests of other clients that the bench can decode."""
-    may_encode_values = False
-    """Whether the user's client file may encode values, so that the bytes sent differ from the history."""
+    parse_request: Callable[[str, str, bytes], Request | None] | None = None
+    """Turns the method, target and body of a user's HTTP request under `up` into the bench's own request, or None."""
     both_ways = True
     """Whether a node may also send on connections that its peer opened."""
     is_one_server = False

@@ -17,6 +17,7 @@ from bench.checkers.liveness import first_unwaived, healed_s, settling_s
 from bench.checkers.waivers import Outage
 from bench.core.analysis.backoff import backoff_end_s
 from bench.core.analysis.membership import Membership, MemberState
+from bench.core.analysis.other_clients import unrecorded_writes
 from bench.core.analysis.periods import after_awake, cluster_fault_periods
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Request
@@ -92,7 +93,8 @@ def _unread(evidence: Evidence, nodes: Collection[str], since_s: float) -> list[
     written = [history for history in key_histories(evidence).values() if history.effects]
     if not written:
         return [Get(SHARED_KEYS[0])]
-    return [Get(history.key) for history in written if not is_read(history)]
+    is_shared = unrecorded_writes(evidence).shared_patterns
+    return [Get(history.key) for history in written if not is_shared(history.key) and not is_read(history)]
 
 
 def _writes_of(history: KeyHistory, value: str | None) -> list[Operation]:
@@ -287,13 +289,11 @@ def _despite_other_clients(check: Check, evidence: Evidence, was_written: WasWri
 
     Even an older write by another client may win.
     """
-    histories = key_histories(evidence)
 
     def is_theirs(op: Operation) -> bool:
         if not isinstance(op.request, Get) or not op.ok:
             return False
-        key = op.request.key
-        return was_written(KeyState(key, -math.inf, op.completed_s, op.value, op.value in histories[key].effects))
+        return was_written(KeyState(op.request.key, op.completed_s))
 
     last_reads = {(op.node, op.request.key): op for op in evidence.history if isinstance(op.request, Get) and op.ok}
     their_keys = {key for (_, key), read in last_reads.items() if is_theirs(read)}

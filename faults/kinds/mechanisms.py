@@ -254,11 +254,10 @@ class Links(abc.ABC):
         return []
 
     @abc.abstractmethod
-    def client_routes(self, node: str, *, recorded: bool = False) -> dict[str, tuple[Address, Address]]:
+    def client_routes(self, node: str) -> dict[str, tuple[Address, Address]]:
         """Map each port's name to the address at which the node listens, and the one that clients should dial.
 
-        The main client port is first. `recorded` means that the clients add their writes to the history themselves, so
-        the bench does not inspect their traffic. Raises UnsupportedError in the simulator.
+        The main client port is first. Raises UnsupportedError in the simulator.
         """
 
 

@@ -1,7 +1,4 @@
-"""Threaded TCP servers: one that discards its input, and a relay that shows its traffic to an observer.
-
-The relay exists because Toxiproxy counts a connection's bytes only once it has closed.
-"""
+"""Threaded TCP servers: one that discards its input, and a relay that shows its traffic to an observer."""
 
 import contextlib
 import os

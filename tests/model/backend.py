@@ -9,7 +9,6 @@ from typing import Any, TypeVar
 import pytest
 from msgspec.structs import replace
 
-from bench.backends.live.external_clients import ExternalClients
 from bench.backends.live.joins import JoinManager
 from bench.backends.live.log import ErrorScanner
 from bench.backends.live.statuses import MAX_PAUSE_S, StatusLog
@@ -37,12 +36,11 @@ from bench.core.workload import ClientState, Rate
 from bench.runs import runner
 from bench.systems.config.probes import PROBE_NAME, PROBE_TEXT
 from bench.systems.spec import SystemSpec
-from bench.systems.wire.connection import DecodedConnection
 from bench.workloads.key_value import PLAIN
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.active import ActiveFaults
 from faults.kinds.mechanisms import Disks, Hits, Links, Processes
-from faults.links import CLIENT, UP, Address, Link, LinkState, Mode, peer_links
+from faults.links import UP, Address, Link, LinkState, Mode, peer_links
 from faults.nodes import NodeState
 from tests.model.system import ELECTION_S, TICK_S, Design, NotLeaderError, System, UnavailableError, Version
 
@@ -64,6 +62,7 @@ def in_place_of_processes(new_backend: Callable[..., Backend]) -> Iterator[None]
 
     class ModelCluster(Cluster):
         def __init__(self, plan: Plan, recorder: Recorder, *, server: None, on_error: OnError, **options: Any) -> None:
+            del options["is_interactive"]
             backend = new_backend(plan, recorder, **options)
             super().__init__(backend, Injector(backend, on_error))
 
@@ -103,7 +102,6 @@ class ModelBackend(Backend):
         self._errors = ErrorScanner(definition.log_patterns, self.expected, self.timeline)
         self._statuses = StatusLog(self.timeline, self._digest)
         self._joins = JoinManager(state, joins_before_start=False)
-        self._external = ExternalClients(self.history, self.timeline, definition.http_api)
 
     @contextmanager
     def opened(self) -> Iterator[None]:
@@ -219,11 +217,6 @@ class ModelBackend(Backend):
             self._statuses.poll(self, self.nodes, at_once=True)
 
     # Clients
-
-    def connect_other_client(self, node: str) -> DecodedConnection:
-        """Return the bench's decoder for a connection of a client whose requests the history lacks."""
-        report = functools.partial(self._external.report, Link(CLIENT, node))
-        return DecodedConnection(report, self._external.http_api)
 
     def call(self, client: int, node: str, request: Request) -> Operation:
         completed: list[Operation] = []
@@ -384,8 +377,8 @@ class _Links(Links):
     def reset(self, links: Collection[Link]) -> int:
         raise NotImplementedError
 
-    def client_routes(self, node: str, *, recorded: bool = False) -> dict[str, tuple[Address, Address]]:
-        raise NotImplementedError
+    def client_routes(self, node: str) -> dict[str, tuple[Address, Address]]:
+        return {"client": (Address(node, 1), Address(node, 2))}
 
 
 class _Disks(Disks):

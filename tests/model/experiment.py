@@ -74,13 +74,11 @@ class Step(NamedTuple):
 
 
 class OtherClient(StrEnum):
-    """A client whose requests pass the bench's decoders, and are not in the history."""
+    """A client whose requests are not in the history."""
 
     READS = auto()
     WRITES_OWN_KEY = auto()
-    WRITES_SAME_KEY = auto()
-    TIMES_OUT = auto()
-    UNDECODABLE = auto()
+    WRITES_SHARED_KEY = auto()
 
 
 class Noise(NamedTuple):
@@ -287,18 +285,9 @@ class _Test:
 
     def _run_other_client(self, client: OtherClient, node: str) -> None:
         system = self._backend.system
-        key = "own" if client is OtherClient.WRITES_OWN_KEY else KEY
-        connection = self._backend.connect_other_client(node)
-        if client is OtherClient.UNDECODABLE:
-            connection.on_request(b"\x07ping")
-        elif client is OtherClient.READS:
-            connection.on_request(b"GET /members HTTP/1.1\r\n\r\n")
-        else:
-            connection.on_request(f"PUT /kv/{key} HTTP/1.1\r\nContent-Length: 5\r\n\r\nother".encode())
-            if client is OtherClient.TIMES_OUT or not system.nodes[node].runs:
-                return
-            try:
-                system.write(node, key, Version("other"))
-            except UnavailableError:
-                return
-        connection.on_response(b"HTTP/1.1 200 OK\r\n\r\n")
+        self._cluster.client_address(node)
+        if client is OtherClient.WRITES_SHARED_KEY:
+            self._cluster.share_keys("own")
+        if client is not OtherClient.READS and system.nodes[node].runs:
+            with contextlib.suppress(UnavailableError):
+                system.write(node, "own", Version("other"))

@@ -69,8 +69,11 @@ CRASHES = {
     ),
 }
 PROOFS = {
-    "a key vanishes after another client's write has timed out": Experiment(
-        Design(Shape.LEADER, bug=Bug.LOSES_WRITES, fields=LEADER), KILL_LEADER, other_client(OtherClient.TIMES_OUT)
+    "a key vanishes beside a client that is declared not to change it": Experiment(
+        Design(Shape.LEADER, bug=Bug.LOSES_WRITES, fields=LEADER),
+        KILL_LEADER,
+        other_client(OtherClient.WRITES_OWN_KEY),
+        script=lambda cluster: cluster.share_keys(),
     ),
 }
 BY_VERDICT = {Verdict.OUTAGE: OUTAGES, Verdict.CRASH: CRASHES, Verdict.INVALID: PROOFS}

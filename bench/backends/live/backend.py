@@ -109,7 +109,9 @@ class LiveBackend(Backend):
         server: Path,
         needs: Collection[str] = (),
         left_out: Collection[str] = (),
+        is_interactive: bool = False,
     ) -> None:
+        self._is_interactive = is_interactive
         self.state: LiveState = LiveState(plan, recording, needs, left_out)
         self.recording = recording
         self.system = self.state.system
@@ -150,7 +152,7 @@ class LiveBackend(Backend):
         self._errors = ErrorScanner(system.definition.log_patterns, state.expected, timeline)
         self._statuses = StatusLog(timeline, lambda node, index: system.digest(nodes[node].plan, index))
         self._joins = JoinManager(state, joins_before_start=system.definition.joins_before_start)
-        self.external = ExternalClients(state.history, timeline, system.definition.http_api)
+        self.external = ExternalClients(state)
         self.links: LiveLinks = LiveLinks(state, nodes, applications, self.external, toxiproxy_binary)
         self.processes: LiveProcesses = LiveProcesses(state, nodes, applications, self.links, self._joins)
         self.disks: LiveDisks = LiveDisks(state, nodes, self._joins.on_wipe)
@@ -168,7 +170,8 @@ class LiveBackend(Backend):
         with _process_settings(), closing(self.state.log), closing(ports), contextlib.ExitStack() as exits:
             exits.enter_context(stalls.watched())
             files.log.touch()
-            plans, routes = lay_out(self.nodes, system.definition, ports, files)
+            has_relays = self._is_interactive and self.supports("workload")
+            plans, routes = lay_out(self.nodes, system.definition, ports, files, has_relays=has_relays)
             external_routes = exits.enter_context(self.external.relayed(plans))
             self._create_nodes(plans)
             exits.callback(system.close)
@@ -177,7 +180,7 @@ class LiveBackend(Backend):
             exited_helpers = exits.enter_context(system.running_helpers(plans[self.nodes[0]]))
             exits.callback(stop_all, self.client_groups)
             exits.enter_context(self._setup)
-            exits.enter_context(self.processes.opened(partial(self._joins.add_if_wiped, self), self.statuses))
+            exits.enter_context(self.processes.opened(partial(self._joins.add_if_wiped, self)))
             exits.callback(self.links.proxies.close)
             exits.callback(self._connections.close)
             self.links.proxies.start()
@@ -460,8 +463,7 @@ class LiveBackend(Backend):
         find_shards(self)
 
     def _record_ready(self, startup_s: float) -> None:
-        may_encode_values = self.system.definition.may_encode_values
-        ready = Ready(self.now_s, startup_s, self.supports("workload"), may_encode_values, self.state.is_forming)
+        ready = Ready(self.now_s, startup_s, self.supports("workload"), self.state.is_forming)
         self.timeline.record(ready)
         self._restart_s = ready.restart_s
 

@@ -21,7 +21,7 @@ NamedPorts = dict[str, Address]
 
 
 def lay_out(
-    nodes: Sequence[str], system: SystemDefinition, ports: Ports, files: RunFiles
+    nodes: Sequence[str], system: SystemDefinition, ports: Ports, files: RunFiles, *, has_relays: bool = False
 ) -> tuple[dict[str, NodePlan], list[Route]]:
     """Reserve ports, and return each node's plan and the proxy routes. Raises UserError for a bad size or no port."""
     system.check_size(len(nodes))
@@ -34,7 +34,7 @@ def lay_out(
         own[node] = {name: ports.first_free(base) for name, base in bases.items()}
     helper_ports = {name: ports.first_free(RAFT_BASE) for name in system.helper_ports}
     external = _client_addresses(nodes, system, ports, EXTERNAL_BASE)
-    public = _client_addresses(nodes, system, ports, CLIENT_BASE)
+    public = _client_addresses(nodes, system, ports, CLIENT_BASE) if has_relays else external
     if system.fixed_ports:
         first = nodes[0]
         own = _on_separate_hosts(own, system.fixed_ports, reserved_port=public[first][client_port[first]].port)

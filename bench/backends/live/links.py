@@ -127,9 +127,6 @@ class LiveLinks(Links):
             return
         ports = self._state.ports
         dial, routes = lay_out_application(name, plans, ports, self._system.definition.fixed_ports)
-        for number, route in enumerate(routes):
-            if route.port_name in plans[route.link.target].externals:  # The history lacks these requests.
-                routes[number] = self._external.via_relay(route)
         server = self.new_servers(routes)[name]
         self.api.serve(self.proxies, name, ports.first_free(API_BASE).port)
         self.proxies.add_client(name, server)
@@ -202,9 +199,9 @@ class LiveLinks(Links):
             if used := self.proxies.activity():
                 self._timeline.record(LinksUsed(round(now_s, 4), round(since_s, 4), tuple(used)))
 
-    def client_routes(self, node: str, *, recorded: bool = False) -> dict[str, tuple[Address, Address]]:
+    def client_routes(self, node: str) -> dict[str, tuple[Address, Address]]:
         plan = self._nodes[node].plan
-        public = plan.proxies if recorded else plan.externals
+        public = plan.proxies
         own = {**plan.ports, **plan.helper_ports}
         return {name: (own[name], public.get(name, own[name])) for name in (*public, *own)}
 
@@ -273,8 +270,6 @@ class LiveLinks(Links):
         return hits
 
     def _traffic(self, links: Sequence[Link], unit: str, port: str) -> Counter[Link]:
-        if unit == "message":
-            return self._external.messages.copy()
         if unit == "datagram":
             return self._dropped_datagrams.copy()
         return self.proxies.traffic(links, unit, port)
@@ -375,4 +370,4 @@ def _units_of(effect: LinkState) -> list[str]:
         return ["packet", "datagram"]
     if effect.cut:
         return ["byte", "connection", "datagram"]
-    return ["byte", "connection", "message"]  # A short connection can close before its bytes are counted.
+    return ["byte", "connection"]  # A short connection can close before its bytes are counted.

@@ -20,7 +20,7 @@ from bench.backends.live.versions import fetch_version
 from bench.checkers.crashes import is_crash
 from bench.cluster.backend.injector import Injector
 from bench.cluster.backend.protocol import Watch
-from bench.core.analysis.other_clients import stop_requests
+from bench.core.analysis.other_clients import was_asked_to_stop
 from bench.core.errors import NodeCrashedError
 from bench.core.steps import Inject, command_of_signal
 from bench.core.timeline import Exited, Signalled, StartSuppressed, VersionSet
@@ -71,15 +71,12 @@ class LiveProcesses(Processes):
         self._announced: dict[str, RunningNode] = {}
         self._unannounced: list[Signalled] = []
 
-    def opened(
-        self, before_start: Callable[[str], None], poll_statuses: Callable[[], object]
-    ) -> contextlib.AbstractContextManager[object]:
+    def opened(self, before_start: Callable[[str], None]) -> contextlib.AbstractContextManager[object]:
         """Store the two callbacks, and return a context manager that kills all nodes and applications at its end.
 
-        `before_start` runs before each node starts. `poll_statuses` refreshes the membership after a node exits.
+        `before_start` runs before each node starts.
         """
         self._before_start = before_start
-        self._poll_statuses = poll_statuses
         return contextlib.closing(self)
 
     def __getitem__(self, node: str) -> LiveNode:
@@ -361,14 +358,11 @@ class LiveProcesses(Processes):
                 exited = self._kill_or_reap(node) if self[node].has_exited else None
                 if exited is None:
                     continue
-                if self._state.membership().awaits_removal(exited.at_s):
-                    self._poll_statuses()  # The leader's members show whether another client has removed the node.
                 membership = self._state.membership()
                 if node not in membership.members or membership.was_asked_to_leave(node, exited.at_s):
                     continue  # The recovery phase starts it if it turns out to be a member.
                 evidence = self._state.evidence()
-                may_be_requested = stop_requests(exited, evidence) or membership.awaits_removal(exited.at_s)
-                if self._on_crash != "restart" and may_be_requested:
+                if self._on_crash != "restart" and was_asked_to_stop(exited, evidence):
                     continue  # It stays down, as after `shutdown`. The checks decide whether it has crashed.
                 if self._on_crash != "restart" and is_crash(exited, evidence):
                     self._pending_crashes.append(exited)

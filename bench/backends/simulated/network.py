@@ -287,7 +287,7 @@ class SimulatedNetwork(Links):
 
         return hits
 
-    def client_routes(self, node: str, *, recorded: bool = False) -> dict[str, tuple[Address, Address]]:
+    def client_routes(self, node: str) -> dict[str, tuple[Address, Address]]:
         raise UnsupportedError("simulated nodes have no ports")
 
     def deliver_to(self, receivers: Mapping[str, Receive]) -> None:

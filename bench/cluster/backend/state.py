@@ -12,8 +12,9 @@ from bench.core.errors import ClusterStoppedError, UnsupportedError, ViolationEr
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.expected import Expected
 from bench.core.history import History, HistoryRecord
+from bench.core.operations import Request
 from bench.core.status import NodeStatus, view_of
-from bench.core.timeline import Record, Timeline, ViewsPolled
+from bench.core.timeline import KeysExposed, Record, Timeline, ViewsPolled
 
 
 class Recorder(Protocol):
@@ -81,6 +82,9 @@ class ClusterState:
             self.timeline.listeners.append(self.recorder.add_to_timeline)
         self._last_views: ViewsPolled | None = None
         self._views_lock = threading.Lock()
+        self._named_keys: set[str] = set()
+        self._has_other_client = False
+        self._keys_lock = threading.Lock()
 
     @property
     def now_s(self) -> float:
@@ -106,6 +110,22 @@ class ClusterState:
     def membership(self) -> Membership:
         """Return which nodes are cluster members, as derived from the joins, leaves and statuses recorded so far."""
         return Membership(tuple(self.timeline), list(self.history.admin.values()), self.plan.spares)
+
+    def name_keys(self, request: Request) -> None:
+        """Note that the test chose the request's keys, and not a workload, so that its own clients may use them too."""
+        request.validate()
+        with self._keys_lock:
+            new = set(request.objects) - self._named_keys
+            self._named_keys |= new
+            if new and self._has_other_client:
+                self.timeline.record(KeysExposed(self.now_s, tuple(sorted(new))))
+
+    def note_other_client(self) -> None:
+        """Note that the test has given an address to a client whose writes the history lacks."""
+        with self._keys_lock:
+            if not self._has_other_client:
+                self._has_other_client = True
+                self.timeline.record(KeysExposed(self.now_s, tuple(sorted(self._named_keys))))
 
     def with_clients(self, nodes: Iterable[str]) -> list[str]:
         return [node for node in nodes if node not in self.without_clients]

@@ -1,37 +1,29 @@
 """Cluster membership, derived from the evidence. Every member must return to service after the faults.
 
-A node stops being a member only through the bench, or through another client's decoded and acknowledged request. A node
+A node stops being a member only through the bench, or through another client's request in the history. A node
 that the system evicts by itself still counts as a member.
 """
 
 import math
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from enum import StrEnum
 
 from msgspec.structs import replace
 
 from bench.core.evidence import Evidence
-from bench.core.operations import NO_RESPONSE, Access, Join, Leave, Operation, Outcome, Response
+from bench.core.operations import NO_RESPONSE, Access, Join, Leave, Operation, Outcome
 from bench.core.timeline import (
-    Evicted,
     FaultBegan,
     FileDamaged,
     Record,
-    RequestEffect,
     ShardsFound,
     Started,
     StartSuppressed,
     Status,
-    UnrecordedRequest,
-    UnrecordedResponse,
     select,
 )
 from faults.kinds import DiskLoss, MessageFaults
-
-REMOVAL_LAG_S = 15.0
-"""The time allowed for an acknowledged removal to appear in the leader's status, including an election."""
-OTHER_CLIENT = -1
 
 
 class MemberState(StrEnum):
@@ -54,7 +46,6 @@ class Membership(dict[str, MemberState]):
     def __init__(self, timeline: Sequence[Record], requests: Iterable[Operation], spares: Collection[str]) -> None:
         self._timeline = timeline
         self._requests = [op for op in requests if op.request.access is Access.ADMIN]
-        self._requests += _changes_by_other_clients(timeline)
         self._spares = spares
         self.leader = _last_leader(timeline)
         """The latest leader status. Its member list resolves joins and leaves of unknown outcome."""
@@ -105,10 +96,6 @@ class Membership(dict[str, MemberState]):
         leaves = [leave for leave in self._sent(node, Leave) if leave.outcome is not Outcome.FAILED]
         return any(leave.invoked_s <= at_s and leave.completed_s > joined_s for leave in leaves)
 
-    def awaits_removal(self, at_s: float) -> bool:
-        """Return whether an outside client has just removed a member by ID, and no status shows yet which node left."""
-        return any(not node and at_s <= done_s + REMOVAL_LAG_S for node, _, done_s in _other_removals(self._timeline))
-
     def was_removed(self, node: str, at_s: float) -> bool:
         """Return whether the evidence of the whole run confirms that the node was not a member at this time."""
         if self.get(node) is MemberState.SPARE:
@@ -155,43 +142,6 @@ class Membership(dict[str, MemberState]):
             # The network duplicates requests, and a duplicate has no response.
             changes += [replace(op, response=NO_RESPONSE) for op in changes]
         return [op for op in changes if op.outcome is not Outcome.FAILED]
-
-
-def _changes_by_other_clients(timeline: Sequence[Record]) -> Iterator[Operation]:
-    """Yield a `Leave` for each node that a client outside the bench removed, and a `Join` if the node came back."""
-    for node, sent_s, done_s in _other_removals(timeline):
-        yield Operation(OTHER_CLIENT, node, Leave(node), Response(Outcome.OK), sent_s, done_s)
-        was_unlisted = False
-        for status in select(timeline, Status):
-            if status.role != "Leader" or status.at_s < sent_s or not status.voters:
-                continue
-            if node not in (*status.voters, *status.learners):
-                was_unlisted = True
-            elif was_unlisted:
-                yield Operation(OTHER_CLIENT, node, Join(node), Response(Outcome.OK), status.at_s, status.at_s)
-                break
-
-
-def _other_removals(timeline: Sequence[Record]) -> Iterator[tuple[str, float, float]]:
-    """Yield the node of each acknowledged removal by another client, with the times of the request and its response.
-
-    A request that has only an ID is attributed to the next node to leave the leader's member list, or else to "".
-    """
-    requests = [each for each in select(timeline, UnrecordedRequest) if each.effect is RequestEffect.REMOVE_MEMBER]
-    if not requests:
-        return
-    acknowledged_s = {each.number: each.at_s for each in select(timeline, UnrecordedResponse) if not each.is_refusal}
-    evictions = [record for record in select(timeline, Evicted) if not record.is_back]
-    for request in requests:
-        done_s = acknowledged_s.get(request.number)
-        if done_s is None:
-            continue
-        node = request.member
-        following = [record for record in evictions if request.at_s <= record.at_s <= done_s + REMOVAL_LAG_S]
-        if not node and following:
-            node = following[0].node
-            evictions.remove(following[0])
-        yield node, request.at_s, done_s
 
 
 def _last_leader(timeline: Sequence[Record]) -> Status | None:

@@ -11,10 +11,10 @@ from bench.core.case import Plan
 from bench.core.operations import Request, Response
 from bench.core.status import DEFAULT_KEY, NodeStatus
 from bench.systems.bundled.konsul_http import (
-    HTTP_API,
     STATUS,
     UNREADABLE,
     build_request,
+    parse_request,
     parse_response,
     why_not_applicable,
 )
@@ -45,7 +45,7 @@ class KonsulDefinition(SystemDefinition):
 
     both_ways = False
     http_scheme = "http"
-    http_api = HTTP_API
+    parse_request = staticmethod(parse_request)
     guarantees: Mapping[str, str] = {
         "deletes": "strict",
         "monotonic_reads": "all",

@@ -14,7 +14,6 @@ from msgspec.json import Decoder
 
 from bench.core.errors import UnsupportedError
 from bench.core.operations import Join, Leave, Outcome, Request, Response, TakeSnapshot, Transfer
-from bench.systems.wire.http_api import HttpApi, HttpTemplate
 from bench.workloads import FUNCTIONS
 from bench.workloads.key_value import KEY_VALUE
 from bench.workloads.key_value.requests import (
@@ -267,6 +266,3 @@ def _freshness(query: Mapping[str, str]) -> Freshness:
     levels = {"default": Freshness.STALE, "leader": Freshness.LEASE, "consistent": Freshness.LINEARIZABLE}
     is_consistent = query.get("consistent", "false").lower() in ("true", "1", "")
     return levels[query.get("consistency", "consistent" if is_consistent else "default")]
-
-
-HTTP_API = HttpApi(put=HttpTemplate("PUT", "/kv/{key}", {"value": "{value}"}), parse=parse_request)

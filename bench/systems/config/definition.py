@@ -23,7 +23,6 @@ from bench.systems.config.templates import fields_in, fill, settings_fields
 from bench.systems.files import with_referenced_files
 from bench.systems.protocol import MissingCapability, SystemDefinition
 from bench.systems.spec import COMMAND, NAMES, NODE_ARGUMENTS, NODE_CONFIG, SHIPPED, WORKLOAD_OPTION, SystemSpec
-from bench.systems.wire.http_api import HttpApi, HttpTemplate
 from bench.workloads import FUNCTIONS, VARIANTS, WORKLOADS, default_workload, served_workloads, supported_workloads
 from faults.errors import UserError
 from faults.install.download import version_numbers
@@ -88,13 +87,11 @@ class Definition(SystemDefinition):
         self.nodes = len(self.roles) or config.nodes
         self.is_one_server = config.is_one_server
         self.http_scheme = "" if config.put is None else config.scheme
-        self.http_api = HttpApi(_put_template(config), _template(config.leave), _template(config.stop))
         self.checksummed_files = config.checksummed_files
         self.joins_before_start = config.join_arguments is not None
         self.config = config
         self._source = source
         self.folder = source.parent if source.is_file() else source
-        self.may_encode_values = bool(config.client) and self.folder not in SHIPPED.values()
         self._loaded = {source: _content(source)}
         """The content that the system config and the client file had when they were loaded."""
         picked = _option_values(variants, WORKLOAD_OPTION)
@@ -399,23 +396,6 @@ def _functions_of_closest_workload(served: set[str]) -> list[str]:
     for workload in (*WORKLOADS.values(), *VARIANTS):
         candidates.append([need for need in workload.needs if need in FUNCTIONS])
     return max(candidates, key=lambda functions: len(served.intersection(functions)) / len(functions))
-
-
-def _put_template(config: SystemConfig) -> HttpTemplate | None:
-    """Return the pattern that recognises an external client's HTTP put, or None if there is none or reads match too."""
-    put = config.put
-    get = config.get
-    if put is None or put.method.upper() == "GET":
-        return None
-    is_shared = get is not None and get.path == put.path and get.method.upper() != "GET"
-    return None if is_shared else HttpTemplate(put.method.upper(), put.path, put.body)
-
-
-def _template(action: NodeAction | None) -> HttpTemplate | None:
-    """Return the pattern that recognises `action` among external clients' requests, or None if it does not use HTTP."""
-    if action is None or not action.path:
-        return None
-    return HttpTemplate(action.method.upper(), re.sub(r"^https?://[^/]+", "", action.path), action.body)
 
 
 # Capabilities

@@ -44,7 +44,7 @@ def acknowledged_writes_survive(evidence: Evidence) -> CheckResult:
         return lost
     if wrong:  # `linearizable` reports a stale read.
         return replace(wrong[0], is_secondary=True)
-    written = [history for history in written if not _is_overwritten_by_others(history, evidence)]
+    written = [history for history in written if not unrecorded_writes(evidence).shared_patterns(history.key)]
     if not written:
         return CheckResult(CHECK, Verdict.SKIPPED, "other clients have written each key last")
     readers_of_keys = [_readers(history, evidence.derive(Replicas)) for history in written]
@@ -56,11 +56,6 @@ def acknowledged_writes_survive(evidence: Evidence) -> CheckResult:
     readers_of_all = set.intersection(*readers_of_keys)
     nodes = listed(sorted(readers_of_all)) if readers_of_all else "some node"
     return CheckResult(CHECK, Verdict.VALID, f"{counted(count, 'acknowledged write')}, {each} read back from {nodes}")
-
-
-def _is_overwritten_by_others(history: KeyHistory, evidence: Evidence) -> bool:
-    last_s = max(effect.write.invoked_s for effect in history.acknowledged)
-    return unrecorded_writes(evidence).may_have_written(history.key, last_s)
 
 
 def _readers(history: KeyHistory, replicas: Replicas) -> set[str]:
@@ -111,6 +106,7 @@ def unread_keys(evidence: Evidence, nodes: Collection[str], since_s: float) -> S
                 read_s[key] = max(read_s.get(key, -math.inf), fresh_s)
     keys = tuple(key for key in due_s if read_s.get(key, -math.inf) < due_s[key])
     keys += tuple(key for key in refused if key not in attempted)
+    keys = tuple(itertools.filterfalse(unrecorded_writes(evidence).shared_patterns, keys))
     last_due_s = max(due_s.values(), default=since_s)
     converged = (record.nodes for record in evidence.records(Converged) if record.since_s >= last_due_s)
     if any(set(nodes) <= set(members) for members in converged):

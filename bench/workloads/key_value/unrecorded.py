@@ -1,8 +1,7 @@
 """The part of a key-value history that remains checkable when other clients also write.
 
-A read or a conditional write observes a key. An unrecorded write can explain that observation only if it may have come
-after the key's last acknowledged write. Even then, a log index can show that the value is not a newer one. Without the
-observations that it can explain, a correct system's history passes every check.
+A read or a conditional write observes a key. Another client's write can explain that observation, unless a log index
+shows that the value is not a newer one. Without those observations, a correct system's history passes every check.
 """
 
 import bisect
@@ -38,6 +37,13 @@ def without_uncheckable_reads(evidence: Evidence) -> Evidence:
     return dataclasses.replace(evidence, history=tuple(history))
 
 
+def without_shared_keys(evidence: Evidence) -> Evidence:
+    """Return the evidence without the operations that concern a key which the test has declared as shared."""
+    is_shared = unrecorded_writes(evidence).shared_patterns
+    history = tuple(op for op in evidence.history if not any(map(is_shared, op.request.objects)))
+    return evidence if len(history) == len(evidence.history) else dataclasses.replace(evidence, history=history)
+
+
 def keys_of_other_clients(evidence: Evidence) -> list[CheckResult]:
     """Return a SKIPPED result for the keys that went unchecked because of other clients' writes, if any."""
     unrecorded = unrecorded_writes(evidence)
@@ -45,8 +51,7 @@ def keys_of_other_clients(evidence: Evidence) -> list[CheckResult]:
         return []
     keys = set[str]().union(*_uncheckable_reads(evidence).values())
     for key, history in key_histories(evidence).items():
-        first_s = min((write.invoked_s for write, _ in history.writes), default=math.inf)
-        if history.writes and unrecorded.may_have_written(key, first_s):
+        if history.writes and unrecorded.shared_patterns(key):
             keys.add(key)
     if not keys:
         return []
@@ -81,6 +86,7 @@ def check_unaffected_part(check: Check, evidence: Evidence, was_written: WasWrit
 class _Observations:
     def __init__(self, evidence: Evidence, was_written: WasWritten) -> None:
         self._was_written = was_written
+        self._writes = unrecorded_writes(evidence)
         self._histories = key_histories(evidence)
         self._replicas = evidence.derive(Replicas)
         self._acknowledged = {
@@ -109,17 +115,14 @@ class _Observations:
     def _is_certain(self, op: Operation, key: str) -> bool:
         """Return whether `op`'s view of the key can be checked, because no write outside the history explains it."""
         last = self._last_due_write(op, key)
+        if self._writes.shared_patterns(key):
+            return not self._was_written(KeyState(key, math.inf))
         if isinstance(op.request, Get) and op.response.result is not None and op.modify_index:
             is_older = last is not None and op.modify_index < (last.modify_index or 0)
             if is_older or (key, op.modify_index) in self._indexes:
                 return True
-        since_s = last.invoked_s if last is not None else -math.inf
         until_s = math.inf if op.outcome is Outcome.UNKNOWN else op.completed_s
-        if isinstance(op.request, WriteRequest):
-            was_missing = op.ok and any(item.key == key and item.expected_index == 0 for item in op.request.items)
-            return not self._was_written(KeyState(key, since_s, until_s, is_condition=not was_missing))
-        value = op.values.get(key) if isinstance(op.request, GetAll) else op.response.result
-        return not self._was_written(KeyState(key, since_s, until_s, value, value in self._histories[key].effects))
+        return not self._was_written(KeyState(key, until_s))
 
     def _last_due_write(self, op: Operation, key: str) -> Operation | None:
         """Return the last acknowledged write of the key that the operation must reflect, or None if there is none."""

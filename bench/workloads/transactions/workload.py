@@ -2,6 +2,7 @@
 
 import hashlib
 import itertools
+import math
 import random
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -15,7 +16,7 @@ from bench.checkers.liveness import healed_s
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
 from bench.core.verdict import Anomaly, Check, CheckResult, Verdict
-from bench.core.workload import OpGenerator, WasWritten, Workload
+from bench.core.workload import KeyState, OpGenerator, WasWritten, Workload
 from bench.workloads.transactions.checker import (
     LEVELS,
     Atom,
@@ -218,12 +219,15 @@ def committed_appends_survive(evidence: Evidence) -> CheckResult:
     return CheckResult(check, Verdict.VALID, f"the final reads show all of {counted(len(appends), 'committed append')}")
 
 
-def _despite_other_clients(check: Check, evidence: Evidence, _: WasWritten) -> CheckResult | None:
-    """Return the check's result if it is a dependency cycle that unrecorded clients cannot cause, or else None.
+def _despite_other_clients(check: Check, evidence: Evidence, was_written: WasWritten) -> CheckResult | None:
+    """Return the check's result if other clients cannot have caused it, or else None.
 
-    Such a cycle has no rw edge: if another client shortens a list, a later read seems to have missed an append.
+    If they may write its keys, that leaves a cycle without an rw edge: a shortened list looks like a missed append.
     """
     result = check(evidence)
+    keys = {key for op in evidence.history for key in op.request.objects}
+    if not any(was_written(KeyState(key, math.inf)) for key in keys):
+        return result
     return result if result.cycle and all(edge.kind != "rw" for edge in result.cycle) else None
 
 

@@ -31,6 +31,7 @@ def db(cluster, node):
     return Redis(*cluster.client_address(node), retry=None)
 
 def test_increment(cluster, db):
+    cluster.share_keys("visits")
     cluster.put("visits", "0")
     assert db.incr("visits") == 1
 
@@ -47,15 +48,20 @@ def test_set_if_absent(cluster, db, node):
     for name in "alice", "bob":
         with cluster.record("put", "lock", name, node=node) as operation:
             operation.result = db.set("lock", name, nx=True)
+            if not operation.result:
+                operation.fail("taken")
 
 def test_a_lock_that_expires(cluster, db, node):
+    cluster.share_keys("lease")
     with cluster.record("put", "lease", "alice", node=node):
         db.set("lease", "alice", px=50)
     cluster.wait_until(lambda: cluster.read_newest("lease") is None, "it has expired")
 
-def test_flush(cluster, db):
-    cluster.put("price", "10")
-    db.flushall()
+def test_a_string_becomes_a_list(cluster, db):
+    cluster.share_keys("jobs")
+    cluster.put("jobs", "none")
+    db.delete("jobs")
+    db.rpush("jobs", "first")
 """
 LOSS = """
 def test_a_write_survives_a_failover(cluster):
@@ -84,8 +90,8 @@ def test_correct_tests_pass_without_a_warning(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("onlooker", "verdict"),
     [
-        ("db.ping(); db.get('price'); db.incr('visits'); db.setnx('price', 0)", "INVALID"),
-        ("db.config_set('hz', 11)", "ERROR"),
+        ("cluster.share_keys(); db.incr('visits')", "INVALID"),
+        ("db.incr('visits')", "ERROR"),
     ],
 )
 def test_a_lost_write_fails_in_spite_of_another_client(onlooker: str, verdict: str, tmp_path: Path) -> None:

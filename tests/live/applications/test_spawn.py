@@ -142,9 +142,9 @@ def test_a_cut_of_one_application_spares_the_other_and_the_clients(cluster: Clus
 
 def test_it_stays_on_its_links_at_every_address_of_a_node(cluster: LiveCluster) -> None:
     plan = cluster.backend.processes["n1"].plan
-    alice = poller(cluster, "alice", plan.listen, plan.proxy, plan.external)
+    alice = poller(cluster, "alice", plan.listen, plan.proxy)
     with cluster.network.cutting(cuts.between(alice, "n1")):
-        for number in (1, 2, 3):
+        for number in (1, 2):
             alice.wait_for_line(f"missed {number}")
 
 

@@ -14,6 +14,7 @@ import requests
 
 from bench.backends.live.waiting import wait_until
 from bench.control.client import find
+from bench.report.terminal import NO_VIOLATION
 from tests.docs import PAGES, outline
 from tests.live.commands.live_page import Page
 from tests.live.databases import require
@@ -152,7 +153,7 @@ def test_the_curl_that_up_prints_is_not_held_against_the_node_at_ctrl_c(terminal
     subprocess.run([*shlex.split(curl), "--noproxy", "*"], check=True, capture_output=True)
     assert bench(terminal, "get greeting") == "hello"
     up.send_signal(signal.SIGINT)
-    assert "\nno violation found" in final_output(up)
+    assert NO_VIOLATION in final_output(up)
     assert "the reads of 'greeting' after writes by" in bench(terminal, "check last")
     source = bench(terminal, "show last --as-test")
     assert 'cluster.put("greeting", "hello")' in source

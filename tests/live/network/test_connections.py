@@ -232,9 +232,8 @@ connection.shutdown(socket.{"SHUT_WR" if half_closes else "SHUT_RDWR"})
 
 
 @drops_packets
-@pytest.mark.parametrize("recorded", [False, True])
-def test_a_blackhole_on_a_client_link_drops_connects_and_delays_requests(recorded: bool, cluster: Cluster) -> None:
-    n1 = cluster.client_address("n1", recorded=recorded)
+def test_a_blackhole_on_a_client_link_drops_connects_and_delays_requests(cluster: Cluster) -> None:
+    n1 = cluster.client_address("n1")
     with Session(n1) as old:
         old.call("first")
         with cluster.network.cutting(CLIENTS):
@@ -247,9 +246,8 @@ def test_a_blackhole_on_a_client_link_drops_connects_and_delays_requests(recorde
 
 
 @drops_packets
-@pytest.mark.parametrize("recorded", [False, True])
-def test_a_client_notices_a_power_cycle_only_when_it_sends(recorded: bool, cluster: Cluster) -> None:
-    n1 = cluster.client_address("n1", recorded=recorded)
+def test_a_client_notices_a_power_cycle_only_when_it_sends(cluster: Cluster) -> None:
+    n1 = cluster.client_address("n1")
     with Session(n1) as old:
         old.call("first")
         cluster.power_loss(["n1"])

@@ -21,10 +21,8 @@ from bench.backends.live.waiting import wait_until
 from bench.cluster.backend.protocol import Watch
 from bench.cluster.backend.state import Lifecycle
 from bench.core.errors import NodeCrashedError
-from bench.core.history import History
 from bench.core.timeline import Exited, FileDamaged, Killed, Started, Triggered, select
 from bench.systems.protocol import NodePlan
-from bench.systems.wire.http_api import HttpApi
 from faults.active import ActiveFaults
 from faults.kinds import Trigger
 from faults.kinds.mechanisms import Hits
@@ -59,7 +57,7 @@ class OneNode:
         joins = JoinManager(self.state, joins_before_start=False)
         links = MagicMock(datagram_filters=lambda _: {})
         processes = LiveProcesses(self.state, self.nodes, {}, links, joins)
-        processes.opened(before_start=MagicMock(), poll_statuses=MagicMock())  # The fixture kills the node.
+        processes.opened(before_start=MagicMock())  # The fixture kills the node.
         return processes
 
 
@@ -122,7 +120,7 @@ def test_links_drop_and_count_datagrams_only_during_a_cut(one: OneNode) -> None:
     class LinksWithoutProxies(LiveLinks):
         faults = ActiveFaults([link], UP, lambda _: None)
 
-    external = ExternalClients(History(), one.timeline, HttpApi())
+    external = ExternalClients(one.state)
     links = LinksWithoutProxies(one.state, one.nodes, {}, external, Path("toxiproxy"))
     (drops,) = links.datagram_filters("n2").values()
     hits = links.count_hits([link], LinkState(loss=1.0))

@@ -37,7 +37,7 @@ def vouches_for_a_write_that_it_does_not_record(cluster: Cluster) -> None:
 @pytest.mark.parametrize(
     ("application", "verdict"),
     [
-        (deletes, Verdict.VALID),
+        (deletes, Verdict.ERROR),
         (records_its_requests, Verdict.VALID),
         (vouches_for_a_write_that_it_does_not_record, Verdict.INVALID),
     ],

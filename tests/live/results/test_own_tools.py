@@ -101,7 +101,8 @@ def test_a_node_that_exits_just_as_it_is_restarted_makes_no_fault_miss(
 
 def shut_redis_down(cluster: Cluster) -> None:
     node = cluster.others(cluster.put("x", "1"))[0]
-    with socket.create_connection(cluster.client_address(node)) as connection, contextlib.suppress(ConnectionError):
+    connection = socket.create_connection(cluster.client_address(node))
+    with connection, cluster.record("shutdown", node=node), contextlib.suppress(ConnectionError):
         connection.sendall(b"*1\r\n$8\r\nSHUTDOWN\r\n")
         connection.recv(1)
     cluster.wait_until(lambda: not cluster.is_running(node), "it has exited")
@@ -115,7 +116,8 @@ def remove_etcd_member(cluster: Cluster) -> None:
     api = f"http://{host}:{port}/v3/cluster/member"
     members = requests.post(f"{api}/list", json={}, timeout=5).json()["members"]
     (member,) = (each["ID"] for each in members if each["name"] == node)
-    cluster.wait_until(lambda: requests.post(f"{api}/remove", json={"ID": member}, timeout=5).ok, "it is removed")
+    with cluster.record("leave", node, node=leader):
+        cluster.wait_until(lambda: requests.post(f"{api}/remove", json={"ID": member}, timeout=5).ok, "it is removed")
     cluster.wait_until(lambda: not cluster.is_running(node), "it has exited")
     cluster.put("y", "2", among=cluster.others(node))
 

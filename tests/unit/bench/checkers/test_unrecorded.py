@@ -1,4 +1,4 @@
-"""The doubt that another client casts on a violation reaches as far as its writes did, and no further."""
+"""The doubt that another client casts on a violation reaches only the keys that the test has named."""
 
 from dataclasses import replace
 
@@ -7,7 +7,7 @@ import pytest
 from bench.backends.simulated.backend import SimulatedCluster
 from bench.core.evidence import Evidence
 from bench.core.operations import Invoke, Operation, Outcome, Response
-from bench.core.timeline import KeysShared, Record, RequestEffect, UnrecordedRequest, UnrecordedResponse
+from bench.core.timeline import KeysExposed, KeysShared, Record, UnrecordedRequest
 from bench.core.verdict import CheckResult, Verdict, by_precedence
 from bench.core.workload import Rate
 from bench.runs.checking import check_all
@@ -24,15 +24,7 @@ NEW = done(20, Put("k", "new"), 6)
 
 
 def other_client(at_s: float) -> list[Record]:
-    """Return the records of a request that may write anything."""
-    return [UnrecordedRequest(at_s, "n1", 0), UnrecordedResponse(at_s + 0.1, 0)]
-
-
-def writes(at_s: float, *keys: str, ranges: tuple[tuple[str, str], ...] = (), is_refused: bool = False) -> list[Record]:
-    request = UnrecordedRequest(
-        at_s, "n1", 0, "txn", keys, ranges, is_understood=True, effect=RequestEffect.SET_OR_DELETE
-    )
-    return [request, UnrecordedResponse(at_s + 0.1, 0, is_refused)]
+    return [KeysExposed(at_s, ("k", "theirs"))]
 
 
 def read_with_index(at_s: float, value: str, index: int) -> Operation:
@@ -52,8 +44,6 @@ def worst_result(history: list[Operation], timeline: list[Record]) -> CheckResul
         pytest.param(stale_read(30, "theirs"), other_client(5), id="their old value, in a stale read"),
         pytest.param(linearizable_read(30, None), other_client(25), id="their deletion"),
         pytest.param(read_with_index(30, "old", 7), other_client(25), id="the old value, written again"),
-        pytest.param(linearizable_read(30, None), other_client(5)[:1], id="a request without a response"),
-        pytest.param(linearizable_read(30, None), writes(25, "prefix:k"), id="a key that our client may have prefixed"),
         pytest.param(at(30, Cas("k", "newer", 6), MISMATCH), other_client(25), id="a refused compare-and-set"),
         pytest.param(done(30, Delete("theirs"), 9), other_client(5), id="the deletion of their key"),
     ],
@@ -65,34 +55,17 @@ def test_a_violation_that_they_could_explain_is_an_error(last: Operation, timeli
     assert "cluster.share_keys(" in result.reason
 
 
-@pytest.mark.parametrize(
-    "timeline",
-    [
-        pytest.param(writes(25, "k"), id="they wrote the key"),
-        pytest.param(writes(25, ranges=(("", ""),)), id="they deleted everything"),
-        pytest.param(writes(25, ranges=(("k", "l"),)), id="they deleted a prefix"),
-        pytest.param(writes(5, "k")[:1], id="their write may come late"),
-        pytest.param([*other_client(25), KeysShared(26, ("k*",))], id="the test has declared the key"),
-    ],
-)
-def test_a_key_that_they_have_written_is_skipped(timeline: list[Record]) -> None:
+def test_a_shared_key_is_skipped() -> None:
+    timeline = [*other_client(25), KeysShared(26, ("k*",))]
     results = check_all(CLIENTS, Evidence((OLD, NEW, linearizable_read(30, None)), {}, tuple(timeline)))
     assert {result.verdict for result in results} <= {Verdict.VALID, Verdict.SKIPPED}
     assert "'k'" in next(result.reason for result in results if result.check == "keys_of_other_clients")
 
 
-@pytest.mark.parametrize(
-    "timeline",
-    [
-        pytest.param(writes(25, "k2", "ok"), id="they wrote other keys"),
-        pytest.param(writes(25, ranges=(("a", "k"),)), id="they deleted other keys"),
-        pytest.param(writes(5, ranges=(("", ""),)), id="they deleted everything before"),
-        pytest.param(writes(25, "k", is_refused=True), id="their write was refused"),
-        pytest.param([*other_client(25), KeysShared(26, ("theirs",))], id="the test has declared other keys"),
-    ],
-)
-def test_writes_that_cannot_reach_the_key_cast_no_doubt(timeline: list[Record]) -> None:
-    assert worst_result([OLD, NEW, linearizable_read(30, "old")], timeline).verdict is Verdict.INVALID
+def test_a_tool_under_up_may_have_changed_any_key() -> None:
+    result = worst_result([OLD, NEW, linearizable_read(30, None)], [UnrecordedRequest(25, "n1")])
+    assert result.verdict is Verdict.ERROR
+    assert "`replay`" in result.reason
 
 
 def test_the_doubt_begins_with_what_was_seen() -> None:
@@ -104,12 +77,11 @@ def test_a_call_that_no_workload_knows_may_write_anything() -> None:
     increment = at(25, Invoke("incr", ("k",)), Response(Outcome.OK, result=1))
     result = worst_result([OLD, NEW, increment, linearizable_read(30, "1")], [])
     assert result.verdict is Verdict.ERROR
-    assert "such as incr" in result.reason
 
 
 @pytest.mark.parametrize(("key", "verdict"), [("k", Verdict.SKIPPED), ("other", Verdict.INVALID)])
 def test_an_eventual_store_leaves_them_only_their_keys(key: str, verdict: Verdict) -> None:
-    evidence = Evidence((OLD, stale_read(30, "theirs")), {}, tuple(writes(5, key)))
+    evidence = Evidence((OLD, stale_read(30, "theirs")), {}, (KeysShared(5, (key,)),))
     assert by_precedence(check_all(EVENTUAL.checks, evidence))[0].verdict is verdict
 
 
@@ -117,14 +89,7 @@ def test_an_eventual_store_leaves_them_only_their_keys(key: str, verdict: Verdic
     ("reads", "other_s"),
     [
         pytest.param([linearizable_read(30, "old")], 35, id="they came after the read"),
-        pytest.param([linearizable_read(30, None)], 15, id="they came before the write"),
-        pytest.param([linearizable_read(30, "theirs")], 15, id="their value was overwritten"),
         pytest.param([read_with_index(30, "old", 4)], 25, id="the index is the old write's"),
-        pytest.param(
-            [linearizable_read(16, "theirs"), linearizable_read(30, "old")],
-            15,
-            id="after a violation that they explain",
-        ),
     ],
 )
 def test_a_violation_that_they_cannot_explain_stays(reads: list[Operation], other_s: float) -> None:
@@ -155,7 +120,7 @@ def test_a_key_that_only_they_write_is_left_out_with_a_record(read: Operation) -
     ("reads", "other_s"),
     [
         pytest.param([read_of_their_key(30)], 35, id="they came after the read"),
-        pytest.param([read_of_their_key(30), linearizable_read(35, "old")], 5, id="another key is stale"),
+        pytest.param([read_of_their_key(30), read_with_index(35, "old", 4)], 5, id="another key is stale"),
     ],
 )
 def test_a_key_that_only_they_write_hides_no_violation(reads: list[Operation], other_s: float) -> None:
@@ -168,12 +133,6 @@ def test_a_batch_read_is_still_checked_for_the_keys_of_the_bench() -> None:
     assert any(result.verdict is Verdict.ERROR for result in results)
 
 
-def test_their_deletion_explains_no_value_in_an_eventual_store() -> None:
-    deletion = UnrecordedRequest(5, "n1", 0, "DEL", ("k",), is_understood=True, effect=RequestEffect.DELETE)
-    evidence = Evidence((OLD, stale_read(30, "theirs")), {}, (deletion,))
-    assert by_precedence(check_all(EVENTUAL.checks, evidence))[0].verdict is Verdict.INVALID
-
-
 @pytest.mark.parametrize(("position", "verdict"), [(1, Verdict.INVALID), (2, Verdict.ERROR)])
 def test_they_can_add_an_entry_to_a_log_but_not_replace_one(position: int, verdict: Verdict) -> None:
     append = at(10, Append("ours"), Append("ours").response_to(1, ()))
@@ -183,9 +142,9 @@ def test_they_can_add_an_entry_to_a_log_but_not_replace_one(position: int, verdi
 
 
 @pytest.mark.parametrize("workload", ["mixed", "register", "batches", "append"])
-@pytest.mark.parametrize(("seed", "is_decoded"), [(0, False), (1, True), (2, True)])
+@pytest.mark.parametrize(("seed", "is_shared"), [(0, False), (1, True), (2, True)])
 def test_a_correct_cluster_is_not_invalid_if_one_of_its_clients_goes_unrecorded(
-    workload: str, seed: int, is_decoded: bool
+    workload: str, seed: int, is_shared: bool
 ) -> None:
     with SimulatedCluster(plan(3, seed=seed)) as cluster:
         with cluster.run_clients(workload, rate=Rate(0.05)):
@@ -194,17 +153,10 @@ def test_a_correct_cluster_is_not_invalid_if_one_of_its_clients_goes_unrecorded(
                 cluster.wait(3)
         cluster.recover()
     evidence = cluster.backend.evidence()
-    timeline = list(evidence.timeline)
-    for number, op in enumerate(op for op in evidence.history if op.client == 0):
-        keys = op.request.objects if is_decoded else ()
-        effect = RequestEffect.SET_OR_DELETE if is_decoded else RequestEffect.UNKNOWN
-        timeline.append(
-            UnrecordedRequest(op.invoked_s, op.node, number, "txn", keys, is_understood=is_decoded, effect=effect)
-        )
-        if op.outcome is not Outcome.UNKNOWN:
-            timeline.append(UnrecordedResponse(op.completed_s, number))
+    keys = tuple({key for op in evidence.history if op.client == 0 for key in op.request.objects})
+    timeline = [*evidence.timeline, KeysShared(0, keys) if is_shared else KeysExposed(0, keys)]
     history = tuple(op for op in evidence.history if op.client != 0)
 
     results = check_all(CLIENTS, replace(evidence, history=history, timeline=tuple(timeline)))
 
-    assert by_precedence(results)[0].verdict is (Verdict.VALID if is_decoded else Verdict.ERROR)
+    assert by_precedence(results)[0].verdict in ((Verdict.VALID, Verdict.SKIPPED) if is_shared else (Verdict.ERROR,))

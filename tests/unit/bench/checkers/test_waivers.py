@@ -8,6 +8,7 @@ import pytest
 from bench.checkers.crashes import no_node_crashes
 from bench.checkers.liveness import service_recovers
 from bench.checkers.waivers import WAIVERS
+from bench.core.analysis.other_clients import SHUTDOWN
 from bench.core.evidence import Evidence
 from bench.core.operations import Leave, Operation, Outcome, Request, Response
 from bench.core.timeline import (
@@ -15,28 +16,24 @@ from bench.core.timeline import (
     Evicted,
     Exited,
     FileDamaged,
+    KeysExposed,
     KeysShared,
     Killed,
     Logged,
     PortTaken,
-    Ready,
     Record,
     RecoveryFinished,
-    RequestEffect,
     ShutDown,
     Stall,
     StallOutcome,
     Started,
     Status,
-    UnrecordedRequest,
-    UnrecordedResponse,
-    value_digest,
 )
-from bench.core.verdict import CheckResult, Verdict, combined, count_waivers
+from bench.core.verdict import CheckResult, combined, count_waivers
 from bench.runs.checking import check_all, run_unguarded
 from bench.workloads.key_value import CLIENTS
-from bench.workloads.key_value.requests import MISMATCH, Cas, Freshness, Get, Put
-from faults.kinds import ClockJump, DamagedFile, DiskLoss, FailedFsync, FullDisk, Pause
+from bench.workloads.key_value.requests import Freshness, Get, Put
+from faults.kinds import DamagedFile, DiskLoss, FailedFsync, FullDisk, Pause
 from tests.unit.bench.checkers.expectations import entries, scanned
 from tests.unit.bench.records import NODES, active, in_order
 
@@ -54,26 +51,6 @@ def run(*events: Record | Operation, entry: str = "") -> Evidence:
 
 def sent(at_s: float, request: Request, response: Response = OK) -> Operation:
     return Operation(0, "n1", request, response, at_s, at_s + 0.1)
-
-
-def their(
-    effect: RequestEffect,
-    at_s: float = 19,
-    *,
-    to: str = "n1",
-    key: str = "k",
-    value: bytes = b"",
-    member: str = "",
-    ttl_s: float = 0,
-    is_refused: bool = False,
-) -> tuple[UnrecordedRequest, UnrecordedResponse]:
-    """Return another client's decoded request, and its response."""
-    number = round(at_s)
-    digests = (value_digest(value),) if value else ()
-    request = UnrecordedRequest(
-        at_s, to, number, "X", (key,), is_understood=True, effect=effect, digests=digests, member=member, ttl_s=ttl_s
-    )
-    return request, UnrecordedResponse(at_s + 0.1, number, is_refused)
 
 
 def stall(outcome: StallOutcome = StallOutcome.SERVED_AFTER_LONGER_WAIT) -> list[Record | Operation]:
@@ -112,11 +89,10 @@ OLD_ERROR = DiskFailed(8, "n1", "full_disk")
 DAMAGE = active(DamagedFile("n1"), 1, 2)
 PAUSE = active(Pause("n1"), 9, 19)
 ANNOUNCEMENT = Logged(11, "n1", "help")
-UNDECODED = (UnrecordedRequest(19, "n1", 0), UnrecordedResponse(19.1, 0))
-REMOVAL = their(RequestEffect.REMOVE_MEMBER, member="n1")
-REMOVAL_BY_ID = their(RequestEffect.REMOVE_MEMBER)
+OTHER_CLIENT = KeysExposed(19)
+REMOVAL = sent(19, Leave("n1"))
 OPEN_LEAVE = (sent(18, Leave("n1"), Response(Outcome.UNKNOWN)), members(30, *NODES))
-STOP = their(RequestEffect.STOP)
+STOP = sent(19, SHUTDOWN)
 PORT_TAKEN = PortTaken(10, "n1", "127.0.0.1:1", "nc")
 
 APPLIES = {
@@ -139,27 +115,8 @@ APPLIES = {
     ),
     "removed node: by the bench": run(sent(18, Leave("n1")), EXIT),
     "removed node: a clean exit before the response": run(*OPEN_LEAVE, CLEAN_EXIT),
-    "removed node: by its name": run(*REMOVAL, EXIT),
-    "removed node: by its ID": run(*REMOVAL_BY_ID, EXIT, Evicted(22, "n1")),
-    "requested stop: among other starts": run(*STOP, Started(19.5, "n2"), CLEAN_EXIT, Started(21, "n1")),
-    "requested stop: without a response": run(STOP[0], CLEAN_EXIT),
-    "other client's write: a deletion": run(*their(RequestEffect.DELETE), *read(None)),
-    "other client's write: an expiry": run(*their(RequestEffect.SET_OR_DELETE), *read(None)),
-    "other client's write: a time to live that is over": run(*their(RequestEffect.DELETE, ttl_s=11), *read(None)),
-    "other client's write: a time to live, and a wrong clock": run(
-        *their(RequestEffect.DELETE, ttl_s=60), *active(ClockJump("n1", 60), 20, 21), *read(None)
-    ),
-    "other client's write: a new value": run(*their(RequestEffect.SET, value=b'"x"'), *read("x")),
-    "other client's write: the old value again": run(*their(RequestEffect.SET, value=b"old"), *read("old")),
-    "other client's write: a refusal that a block records as a success": run(
-        UnrecordedRequest(10, "n1", 0, "SETNX", ("k",), is_in_block=True, effect=RequestEffect.SET, digests=(1,)),
-        UnrecordedResponse(10.05, 0, is_refusal=True),
-        *read("old"),
-    ),
-    "other client's write: an increment": run(*their(RequestEffect.SET), *read("old")),
-    "other client's write: a new version": run(
-        *their(RequestEffect.SET), *WRITES, sent(30, Cas("k", "x", 2), Response(Outcome.FAILED, MISMATCH))
-    ),
+    "requested stop: among other starts": run(STOP, Started(19.5, "n2"), CLEAN_EXIT, Started(21, "n1")),
+    "requested stop: without a response": run(sent(19, SHUTDOWN, Response(Outcome.UNKNOWN)), CLEAN_EXIT),
     "failed start: the first one": run(Exited(1, "n1", 1, at_first_start=True)),
     "failed start: a port is taken": run(PORT_TAKEN, PANIC, EXIT),
 }
@@ -205,48 +162,23 @@ NEAR_MISSES = {
     "damaged files: SIGSEGV": run(*DAMAGE, SEGFAULT),
     "damaged node: no damage": run(*stall(StallOutcome.SERVED_WITHOUT_DAMAGED_NODES)),
     "damaged node: the others stall too": run(FileDamaged(1, "n1", "wal", 0, 1), *stall()),
-    "removed node: an undecodable request": run(*UNDECODED, Evicted(19.5, "n1"), CLEAN_EXIT),
-    "removed node: another name": run(*their(RequestEffect.REMOVE_MEMBER, member="n3"), Evicted(19.5, "n1"), EXIT),
-    "removed node: another ID": run(*REMOVAL_BY_ID, Evicted(19.4, "n3"), Evicted(19.5, "n1"), EXIT),
-    "removed node: an earlier eviction": run(Evicted(9, "n1"), *REMOVAL_BY_ID, EXIT),
-    "removed node: a much later eviction": run(*REMOVAL_BY_ID, EXIT, Evicted(60, "n1")),
-    "removed node: a return": run(*REMOVAL_BY_ID, Evicted(19.5, "n1", is_back=True), EXIT),
-    "removed node: no response": run(REMOVAL[0], CLEAN_EXIT),
-    "removed node: a refusal": run(*their(RequestEffect.REMOVE_MEMBER, member="n1", is_refused=True), CLEAN_EXIT),
-    "removed node: added again": run(*REMOVAL, members(19.2, "n2", "n3"), members(19.5, *NODES), CLEAN_EXIT),
+    "removed node: an undeclared request": run(OTHER_CLIENT, Evicted(19.5, "n1"), CLEAN_EXIT),
+    "removed node: another name": run(sent(19, Leave("n3")), Evicted(19.5, "n1"), EXIT),
+    "removed node: a refusal": run(sent(19, Leave("n1"), Response(Outcome.FAILED)), CLEAN_EXIT),
     "removed node: an error of a node that is still listed": run(*OPEN_LEAVE, EXIT),
-    "removed node: a panic": run(*REMOVAL, PANIC, EXIT),
-    "removed node: an assertion": run(*REMOVAL, exit_after("AssertionError")),
-    "removed node: a bug in the handler": run(*REMOVAL, exit_after("KeyError: 'n1'")),
-    "removed node: SIGABRT": run(*REMOVAL, exit_after("", -6)),
-    "removed node: SIGSEGV behind a shell": run(*REMOVAL, exit_after("", 139)),
-    "removed node: it must keep running": replace(run(*REMOVAL, EXIT), guarantees={"removed_nodes": "keep-running"}),
-    "requested stop: an undecodable request": run(*UNDECODED, CLEAN_EXIT),
-    "requested stop: another node": run(*their(RequestEffect.STOP, to="n2"), CLEAN_EXIT),
-    "requested stop: an earlier process": run(*STOP, Started(19.5, "n1"), CLEAN_EXIT),
-    "requested stop: a later request": run(CLEAN_EXIT, *their(RequestEffect.STOP, 25)),
-    "requested stop: a refusal": run(*their(RequestEffect.STOP, is_refused=True), CLEAN_EXIT),
-    "requested stop: an error": run(*STOP, EXIT),
-    "requested stop: a panic": run(*STOP, PANIC, CLEAN_EXIT),
-    "other client's write: an undecodable request": run(*UNDECODED, *read(None)),
-    "other client's write: a script, and no key": run(*their(RequestEffect.UNKNOWN), *read(None)),
-    "other client's write: another key": run(*their(RequestEffect.DELETE, key="other"), *read(None)),
-    "other client's write: before that of the bench": run(*their(RequestEffect.DELETE, 7), *read(None)),
-    "other client's write: after the read": run(
-        *their(RequestEffect.SET), their(RequestEffect.DELETE, 40)[0], *their(RequestEffect.DELETE, 41), *read(None)
-    ),
-    "other client's write: a refusal": run(*their(RequestEffect.DELETE, is_refused=True), *read(None)),
-    "other client's write: a time to live that is not over": run(*their(RequestEffect.DELETE, ttl_s=60), *read(None)),
-    "other client's write: a set, and their value from before that of the bench": run(
-        *their(RequestEffect.SET, 7, value=b"x"), *their(RequestEffect.SET, value=b"y"), *read("x")
-    ),
-    "other client's write: a set, and no key": run(*their(RequestEffect.SET), *read(None)),
-    "other client's write: a set, and a creation": run(
-        *their(RequestEffect.SET), *WRITES, sent(30, Cas("k", "x", 0), Response(Outcome.OK, modify_index=9))
-    ),
-    "other client's write: a set, and an older value": run(*their(RequestEffect.SET, value=b"x"), *read("old")),
-    "other client's write: a deletion, and an older value": run(*their(RequestEffect.DELETE), *read("old")),
-    "other client's write: a deletion, and a new value": run(*their(RequestEffect.DELETE), *read("x")),
+    "removed node: a panic": run(REMOVAL, PANIC, EXIT),
+    "removed node: an assertion": run(REMOVAL, exit_after("AssertionError")),
+    "removed node: a bug in the handler": run(REMOVAL, exit_after("KeyError: 'n1'")),
+    "removed node: SIGABRT": run(REMOVAL, exit_after("", -6)),
+    "removed node: SIGSEGV behind a shell": run(REMOVAL, exit_after("", 139)),
+    "removed node: it must keep running": replace(run(REMOVAL, EXIT), guarantees={"removed_nodes": "keep-running"}),
+    "requested stop: an undeclared request": run(OTHER_CLIENT, CLEAN_EXIT),
+    "requested stop: another node": run(STOP, Exited(20, "n2", 0)),
+    "requested stop: an earlier process": run(STOP, Started(19.5, "n1"), CLEAN_EXIT),
+    "requested stop: a later request": run(CLEAN_EXIT, sent(25, SHUTDOWN)),
+    "requested stop: a refusal": run(sent(19, SHUTDOWN, Response(Outcome.FAILED)), CLEAN_EXIT),
+    "requested stop: an error": run(STOP, EXIT),
+    "requested stop: a panic": run(STOP, PANIC, CLEAN_EXIT),
     "failed start: a later one": run(Killed(10, "n1"), Started(19, "n1"), EXIT),
     "failed start: SIGABRT": run(Exited(1, "n1", -6, at_first_start=True)),
     "failed start: SIGSEGV": run(PORT_TAKEN, SEGFAULT),
@@ -294,22 +226,10 @@ def test_the_waiver_of_a_disk_error_quotes_the_node_and_admits_an_unchecked_reco
     assert waivers == {f"disk error: n1 stopped after failed_fsync{caveat}; its last error: # {EIO}": 1}
 
 
-@pytest.mark.parametrize(
-    ("may_encode_values", "found", "verdict"),
-    [(True, "old", Verdict.ERROR), (True, None, Verdict.INVALID), (False, "old", Verdict.INVALID)],
-)
-def test_other_bytes_prove_another_value_only_if_the_encoding_is_known(
-    may_encode_values: bool, found: str | None, verdict: Verdict
-) -> None:
-    ready = Ready(1, 1, may_encode_values=may_encode_values)
+def test_a_crash_after_an_undeclared_request_says_how_to_declare_that() -> None:
+    crash, *_ = check(run(OTHER_CLIENT, CLEAN_EXIT))
 
-    assert combined(check(run(ready, *their(RequestEffect.SET, value=b'"old"'), *read(found)))) is verdict
-
-
-def test_a_crash_after_an_undecodable_request_says_how_to_declare_that() -> None:
-    crash, *_ = check(run(*UNDECODED, CLEAN_EXIT))
-
-    assert "as `stop` or `leave`" in crash.advice[0]
+    assert 'cluster.record("shutdown"' in " ".join(crash.advice)
 
 
 @pytest.mark.parametrize("runs", [APPLIES, NEAR_MISSES])

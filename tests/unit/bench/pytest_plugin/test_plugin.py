@@ -61,6 +61,7 @@ def test_it({fixture}):
     {fixture}.put("a", "1")
     with {fixture}.record("put", "a", "never sent", node="n1"):
         pass
+    {fixture}.read_newest("a")
 
 def test_next({fixture}):
     {fixture}.put("b", "1")

@@ -170,7 +170,7 @@ def test_log_may_change_after_the_run(tmp_path: Path) -> None:
 def test_other_format_version_is_refused(tmp_path: Path) -> None:
     folder = finished_run(tmp_path)
     edit(folder / "manifest.json", lambda lines: [b'{"format": 1, "whatever": "else"}'])
-    with pytest.raises(UserError, match=r"manifest.json: cannot read a run of format 1: .* format 8; use the release"):
+    with pytest.raises(UserError, match=r"manifest.json: cannot read a run of format 1: .* format 9; use the release"):
         store.read(folder)
 
 

@@ -5,13 +5,9 @@ import pytest
 from bench.core.analysis.membership import Membership, MemberState
 from bench.core.operations import Join, Leave, Operation, Outcome, Request, Response
 from bench.core.timeline import (
-    Evicted,
-    RequestEffect,
     Started,
     StartSuppressed,
     Status,
-    UnrecordedRequest,
-    UnrecordedResponse,
 )
 
 STARTS = (Started(0, "n1"), Started(0, "n2"))
@@ -57,19 +53,3 @@ def test_a_node_that_the_bench_holds_back_is_no_member_until_it_starts() -> None
 
     assert Membership(timeline, [], spares=()).members == ["n1"]
     assert Membership([*timeline, Started(2, "n2")], [], spares=()).members == ["n1", "n2"]
-
-
-@pytest.mark.parametrize(
-    ("effect", "member_state"),
-    [(RequestEffect.REMOVE_MEMBER, MemberState.REMOVED), (RequestEffect.UNKNOWN, MemberState.MEMBER)],
-)
-def test_another_client_removes_a_node_only_by_a_decoded_request(
-    effect: RequestEffect, member_state: MemberState
-) -> None:
-    request = (UnrecordedRequest(58, "n1", 0, effect=effect), UnrecordedResponse(59, 0))
-    status = Status(60, "n1", 60, "Leader", 1, voters=("n1",))
-
-    membership = Membership([*STARTS, *request, status, Evicted(60, "n2")], [], spares=())
-
-    assert membership["n2"] is member_state
-    assert membership.was_asked_to_leave("n2", 60) == (member_state is MemberState.REMOVED)
