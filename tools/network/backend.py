@@ -37,6 +37,11 @@ class NetworkBackend(ABC):
         self._end = contextlib.ExitStack()
         with self._end:
             self._folder = Path(self._end.enter_context(tempfile.TemporaryDirectory()))
+            self._controls: dict[str, socket.socket] = {}
+            for host in A_TO_B:
+                control = socket.create_server(str(self._folder / host), family=socket.AF_UNIX)
+                control.settimeout(START_S)
+                self._controls[host] = self._end.enter_context(control)
             self._open()
             self._end = self._end.pop_all()
         return self
@@ -54,16 +59,15 @@ class NetworkBackend(ABC):
 
     def start(self, host: str) -> None:
         """Start the host's probe, and wait until it listens."""
-        path = self._folder / "control"
         address = self.addresses[host]
-        with socket.create_server(str(path), family=socket.AF_UNIX) as control:
-            control.settimeout(START_S)
-            self.launch(host, [sys.executable, "-IS", probe.__file__, str(path), address.host, str(address.port)])
-            connection, _ = control.accept()
-        path.unlink()
+        self.launch(host, self.command(host, address.host, str(address.port)))
+        connection, _ = self._controls[host].accept()
         with connection:
             stream = self._end.enter_context(connection.makefile("rw"))
         self._probes[host] = cast(Probe, _RemoteProbe(stream))
+
+    def command(self, host: str, ip: str, port: str) -> list[str]:
+        return [sys.executable, "-IS", probe.__file__, str(self._folder / host), ip, port]
 
     def dial(self, wait_s: float | None = SILENCE_S) -> str:
         """Let a connect to b."""

@@ -1,4 +1,4 @@
-"""Hosts behind the bench's proxies, wired as in `bench.backends.live`."""
+"""Hosts behind bare proxies without a cluster, for tests that look inside `faults.network`."""
 
 import contextlib
 import threading

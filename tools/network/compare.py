@@ -12,14 +12,13 @@ from pathlib import Path
 import click
 
 from faults.install.download import find_server
-from faults.processes.managed import preload
-from tools.network.bench_backend import BenchBackend
+from tools.network.cluster_backend import PATHS, ClusterBackend
 from tools.network.kernel_backend import TUN, KernelBackend
-from tools.network.observations import OBSERVATIONS, observe
+from tools.network.observations import OBSERVATIONS, SKIPPED, observe
 
 TABLE = Path(__file__).with_name("kernel_results.txt")
 SEPARATOR = " => "
-JOBS = 4
+JOBS = 6
 """The number of backends at a time. They mostly wait."""
 
 
@@ -37,9 +36,9 @@ def write_table(results: Mapping[str, str]) -> None:
     TABLE.write_text("".join(lines))
 
 
-def observe_bench(names: Sequence[str], toxiproxy: Path) -> dict[str, str]:
+def observe_bench(names: Sequence[str], toxiproxy: Path, path: str) -> dict[str, str]:
     with ThreadPoolExecutor(JOBS) as pool:
-        results = pool.map(observe, names, [BenchBackend(toxiproxy) for _ in names])
+        results = pool.map(observe, names, [ClusterBackend(toxiproxy, path) for _ in names])
         return dict(zip(names, results, strict=True))
 
 
@@ -53,22 +52,26 @@ def observe_kernel(names: Sequence[str]) -> dict[str, str]:
         return dict(zip(names, results, strict=True))
 
 
-def report(kernel: Mapping[str, str], bench: Mapping[str, str]) -> bool:
+def report(kernel: Mapping[str, str], bench: Mapping[str, str], path: str) -> bool:
     """Print a table in Markdown, and return whether all differences are known."""
-    differing = [name for name in bench if without_figures(bench[name]) != without_figures(kernel[name])]
-    notes = {name: OBSERVATIONS[name].known_difference or "**unexpected**" for name in differing}
-    print("| observation | kernel | bench | difference |\n|---|---|---|---|")
+    compared = [name for name in bench if without_figures(bench[name]) != SKIPPED]
+    differing = [name for name in compared if without_figures(bench[name]) != without_figures(kernel[name])]
+    notes = {name: OBSERVATIONS[name].known_difference(path) or "**unexpected**" for name in differing}
+    print(f"| observation | kernel | {path} | difference |\n|---|---|---|---|")
     for name in bench:
         print(f"| {name} | {kernel[name]} | {bench[name]} | {notes.get(name, '')} |")
-    print(f"\n{len(bench) - len(differing)} of {len(bench)} rows agree")
-    return all(OBSERVATIONS[name].known_difference for name in differing)
+    print(f"\n{len(compared) - len(differing)} of {len(compared)} rows agree on the path {path}\n")
+    return all(OBSERVATIONS[name].known_difference(path) for name in differing)
 
 
 @click.command()
 @click.argument("wildcard", default="*")
 @click.option("--kernel", is_flag=True, help="Observe this machine's kernel instead of reading the recorded table.")
 @click.option("--record", is_flag=True, help="Like --kernel, and also rewrite the table.")
-def main(wildcard: str, kernel: bool, record: bool) -> None:
+@click.option(
+    "--path", "paths", multiple=True, type=click.Choice(list(PATHS)), help="The kind of client. Default: all."
+)
+def main(wildcard: str, paths: Sequence[str], kernel: bool, record: bool) -> None:
     """Compare the bench's links with a real kernel, and exit with status 1 on a difference that is not known.
 
     Example: python -m tools.network.compare --kernel 'power-loss*'
@@ -83,8 +86,9 @@ def main(wildcard: str, kernel: bool, record: bool) -> None:
         write_table(expected)
     if missing := [name for name in names if name not in expected]:
         raise click.UsageError(f"the table lacks {missing[0]!r}; use --record")
-    preload([])
-    if not report(expected, observe_bench(names, find_server(print))):
+    toxiproxy = find_server(print)
+    agreements = [report(expected, observe_bench(names, toxiproxy, path), path) for path in paths or PATHS]
+    if not all(agreements):
         sys.exit(1)
 
 

@@ -7,12 +7,16 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
+from bench.api import UnsupportedError
 from tools.network.backend import A_TO_B, B_TO_A, IDLE_S, NetworkBackend
+from tools.network.probe import Probe
 
 EVENT_S = 8.0
 """The wait for an expected event. It allows for a busy machine, but ends before Toxiproxy's keepalive at 15 s."""
 LONG_SILENCE_S = 18.0
 """A wait that outlasts Toxiproxy's keepalive."""
+PROXY_ACCEPTS = "the proxy accepts a connection before it has reached the server"
+SKIPPED = "skipped"
 HEARTBEATS = 60
 MANY_CHUNKS = 400
 """26 MB, which is more than the sockets between the hosts hold."""
@@ -25,8 +29,13 @@ class Observation:
     steps: Steps
     is_quick: bool
     """Whether it is a default test: it takes a few seconds, and a busy machine does not change its result."""
-    known_difference: str
+    difference: str
     """The reason why the bench differs from the kernel, if it does."""
+    difference_without_interceptor: str
+    """The same for the test's own client, whose syscalls the bench does not see."""
+
+    def known_difference(self, path: str) -> str:
+        return self.difference_without_interceptor if path == "client_address" else self.difference
 
 
 OBSERVATIONS: dict[str, Observation] = {}
@@ -37,14 +46,19 @@ def observe(name: str, backend: NetworkBackend) -> str:
     with backend:
         backend.start("a")
         backend.start("b")
-        return "; ".join(OBSERVATIONS[name].steps(backend))
+        try:
+            return "; ".join(OBSERVATIONS[name].steps(backend))
+        except UnsupportedError as error:
+            return f"{SKIPPED} ({error})"
 
 
-def row(name: str, *, quick: bool = False, differs: str = "") -> Callable[[Steps], Steps]:
-    """Register a function as an `Observation`."""
+def row(
+    name: str, *, quick: bool = False, differs: str = "", own_client: str | None = None
+) -> Callable[[Steps], Steps]:
+    """Register a function as an `Observation`. `own_client` replaces `differs` on the path `client_address`."""
 
     def register(steps: Steps) -> Steps:
-        OBSERVATIONS[name] = Observation(steps, quick, differs)
+        OBSERVATIONS[name] = Observation(steps, quick, differs, differs if own_client is None else own_client)
         return steps
 
     return register
@@ -124,13 +138,53 @@ def client_user_timeout(backend: NetworkBackend) -> Iterator[str]:
     yield backend.a.receive(EVENT_S)
 
 
-@row("cut: TCP_USER_TIMEOUT of the server")
+@row("cut: TCP_USER_TIMEOUT of the server", quick=True)
 def server_user_timeout(backend: NetworkBackend) -> Iterator[str]:
     backend.establish()
     backend.b.set_user_timeout()
     backend.cut()
     backend.b.send()
     yield backend.b.receive(EVENT_S)
+
+
+@row("cut: the server sends without end")
+def server_flood_in_cut(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.cut()
+    yield backend.b.flood()
+    yield backend.a.receive()
+
+
+def _give_up_in_cut(backend: NetworkBackend, impatient: Probe, other: Probe) -> Iterator[str]:
+    backend.establish()
+    impatient.set_keepalive()
+    backend.cut()
+    yield impatient.receive(EVENT_S)
+    backend.heal()
+    yield other.receive()
+    other.send()
+    result = other.receive(EVENT_S)
+    yield "ends" if result.startswith(("EOF", "ECONNRESET")) else result
+
+
+@row("cut: the server gives up; heal; the client reads, then sends")
+def server_gives_up(backend: NetworkBackend) -> Iterator[str]:
+    return _give_up_in_cut(backend, backend.b, backend.a)
+
+
+@row("cut: the client gives up; heal; the server reads, then sends")
+def client_gives_up(backend: NetworkBackend) -> Iterator[str]:
+    return _give_up_in_cut(backend, backend.a, backend.b)
+
+
+@row("a->b cut: b's keepalive; a reads", differs="a close does not cross a link that is cut in either direction")
+def server_keepalive_without_way_back(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.b.set_keepalive()
+    backend.cut([A_TO_B])
+    yield backend.b.receive(EVENT_S)
+    result = backend.a.receive()
+    yield "ends" if result.startswith(("EOF", "ECONNRESET")) else result
 
 
 @row("cut: peer closes; then heal")
@@ -448,12 +502,12 @@ def _fill_accept_queue(backend: NetworkBackend) -> int:
     return backend.a.connect_many(*backend.addresses["b"], 6, 0.5)
 
 
-@row("full queue: six connects")
+@row("full queue: six connects", own_client=PROXY_ACCEPTS)
 def connects_to_full_queue(backend: NetworkBackend) -> Iterator[str]:
     yield f"{_fill_accept_queue(backend)} succeed"
 
 
-@row("full queue: connect; the server wakes up", quick=True)
+@row("full queue: connect; the server wakes up", quick=True, own_client=PROXY_ACCEPTS)
 def connect_until_there_is_room(backend: NetworkBackend) -> Iterator[str]:
     _fill_accept_queue(backend)
     yield backend.dial(0.5)
@@ -544,7 +598,7 @@ def response_after_half_close(backend: NetworkBackend) -> Iterator[str]:
     yield backend.a.receive()
 
 
-@row("no fault: getpeername is the dialled address", differs="the peer is the proxy")
+@row("no fault: getpeername is the dialled address", differs="the peer is the proxy", own_client="")
 def peer_address(backend: NetworkBackend) -> Iterator[str]:
     backend.establish()
     yield str(tuple(backend.a.peer()) == backend.addresses["b"])
@@ -562,18 +616,26 @@ def source_port(backend: NetworkBackend) -> Iterator[str]:
     yield str(backend.b.peer()[1] == backend.a.own_port())
 
 
-@row("no fault: connect leaves its address unchanged", differs="the interceptor writes the proxy's address there")
+@row(
+    "no fault: connect leaves its address unchanged",
+    differs="the interceptor writes the proxy's address there",
+    own_client="",
+)
 def unchanged_sockaddr(backend: NetworkBackend) -> Iterator[str]:
     yield str(backend.a.keeps_sockaddr(*backend.addresses["b"]))
 
 
-@row("no fault: nonblocking connect to a closed port", differs="the interceptor refuses it at once")
+@row(
+    "no fault: nonblocking connect to a closed port",
+    differs="the interceptor refuses it at once",
+    own_client=PROXY_ACCEPTS,
+)
 def connect_to_closed_port(backend: NetworkBackend) -> Iterator[str]:
     backend.b.close_port()
     yield backend.dial()
 
 
-@row("no fault: connect just before and after listen")
+@row("no fault: connect just before and after listen", own_client=PROXY_ACCEPTS)
 def connect_around_listen(backend: NetworkBackend) -> Iterator[str]:
     backend.b.close_port()
     yield backend.dial(None)

@@ -1,6 +1,6 @@
 """The program of one host. It listens, and makes the socket calls that arrive on a Unix socket as lines of JSON.
 
-It runs as `python probe.py CONTROL HOST PORT`, and imports only the standard library.
+It runs as `python probe.py CONTROL HOST PORT [HEALTH_PORT]`, and imports only the standard library.
 """
 
 import contextlib
@@ -35,6 +35,7 @@ class Probe:
 
     def __init__(self, host: str, port: int) -> None:
         self._host = host
+        self._source = host
         self._port = port
         self._listener = socket.create_server((host, port), backlog=BACKLOG)
         self._connection = socket.socket()
@@ -47,10 +48,13 @@ class Probe:
     def pid(self) -> int:
         return os.getpid()
 
+    def set_source(self, host: str) -> None:
+        self._source = host
+
     def connect(self, host: str, port: int, wait_s: float | None) -> str:
         """Connect without blocking. If `wait_s` is None, block until the kernel gives up after one repeated SYN."""
         self._use(socket.socket())
-        self._connection.bind((self._host, 0))
+        self._connection.bind((self._source, 0))
         if wait_s is None:
             self._connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_SYNCNT, 1)
             self._connection.connect((host, port))
@@ -275,8 +279,10 @@ def respond(probe: Probe, request: str) -> object:
     return result
 
 
-def main(control_path: str, host: str, port: str) -> None:
+def main(control_path: str, host: str, port: str, health_port: str = "") -> None:
     probe = Probe(host, int(port))
+    if health_port:
+        Probe(host, int(health_port)).serve_echoes()
     with socket.socket(socket.AF_UNIX) as control:
         control.connect(control_path)
         for request in control.makefile():
