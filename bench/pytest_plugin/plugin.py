@@ -219,7 +219,7 @@ def _fixtures_of(item: pytest.Item) -> list[str]:
 
 
 def _runs_of(item: pytest.Item) -> list[ClusterRun]:
-    return _runs_around(item) if "shared_cluster" in _fixtures_of(item) else list(item.stash.get(RUNS, []))
+    return _runs_around(item) if "shared_cluster" in _fixtures_of(item) else item.stash.get(RUNS, []).copy()
 
 
 def _runs_around(item: pytest.Item) -> list[ClusterRun]:
