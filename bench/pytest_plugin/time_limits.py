@@ -7,6 +7,7 @@ driver's connections. If even that does not help, it prints all stacks and exits
 import faulthandler
 import os
 import signal
+import warnings
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from functools import partial
@@ -115,6 +116,8 @@ class TimeLimits:
 
         has_own_timeout = _has_own_timeout(item)
         signums = [signal.SIGINT, signal.SIGALRM] if has_own_timeout else [signal.SIGINT]
+        # Trio borrows the wakeup descriptor while it runs, and restores it. Pytest resets the filters after each test.
+        warnings.filterwarnings("ignore", "It looks like Trio's signal handling", RuntimeWarning)
         self._timer.enter_context(unblocking_on(signums, unblock, give_up))
         if has_own_timeout and not is_teardown:  # Pytest-timeout stops its timer when a test fails.
             return

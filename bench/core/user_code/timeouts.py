@@ -82,8 +82,7 @@ def unblocking_on(signums: Collection[int], unblock: Callable[[], None], give_up
 
     Calls `give_up` after `GRACE_S` of that. Does nothing if an event loop needs the process's only wakeup descriptor.
     """
-    # Trio sets that descriptor later, and warns if it is taken.
-    if threading.current_thread() is not threading.main_thread() or "trio" in sys.modules:
+    if threading.current_thread() is not threading.main_thread():
         yield
         return
     ended = threading.Event()

@@ -33,7 +33,11 @@ SHORT_LIMIT = "bench.runs.specs.LIMIT_S = 2\n"
 HANGS = "def test_it(cluster): hang(cluster)\n"
 NEXT = "def test_next(): pass"
 CTRL_C = """
+import trio
+
+@pytest.mark.filterwarnings("error::RuntimeWarning")
 def test_it(cluster):
+    trio.run(trio.sleep, 0)
     signal.signal(signal.SIGINT, signal.default_int_handler)
     threading.Timer(2, os.kill, [os.getpid(), signal.SIGINT]).start()
     hang(cluster)
