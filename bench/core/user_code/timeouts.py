@@ -13,6 +13,7 @@ import signal
 import sys
 import threading
 from collections.abc import Callable, Collection, Iterator
+from signal import signal as set_handler  # A test may still have patched it when its teardown begins.
 from types import FrameType, TracebackType
 
 from faults import stalls
@@ -64,7 +65,7 @@ def time_limits(seconds: float, unblock: Callable[[], None] | None = None) -> It
         return
     interrupter = _Interrupter(seconds, unblock)
     watchdog = threading.Thread(target=interrupter.watch, name="time limit", daemon=True)
-    previous_handler = signal.signal(SIGNAL, interrupter.on_signal)
+    previous_handler = set_handler(SIGNAL, interrupter.on_signal)
     try:
         watchdog.start()
         yield interrupter.limit
@@ -73,7 +74,7 @@ def time_limits(seconds: float, unblock: Callable[[], None] | None = None) -> It
         interrupter.ended.set()
         if watchdog.is_alive():  # Ctrl-C may have interrupted its start.
             watchdog.join()
-        signal.signal(SIGNAL, previous_handler)
+        set_handler(SIGNAL, previous_handler)
 
 
 @contextlib.contextmanager

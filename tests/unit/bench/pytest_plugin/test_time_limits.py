@@ -58,3 +58,8 @@ def test_it(cluster, pytestconfig):
     assert not is_limited()
 """
     run(pytester, test).assert_outcomes(passed=1)
+
+
+def test_a_test_may_patch_the_installation_of_signal_handlers(pytester: pytest.Pytester) -> None:
+    test = "def test_it(cluster, monkeypatch): monkeypatch.setattr('signal.signal', lambda *_: None)"
+    run(pytester, test).assert_outcomes(passed=1)
