@@ -22,6 +22,8 @@ from faults.unpatched import time
 
 SIGNAL = signal.SIGUSR2
 """Not SIGALRM, which pytest-timeout uses."""
+PROBE_SIGNAL = signal.SIGURG
+"""Shows whether the main thread can run handlers. A process ignores it by default."""
 SIGNAL_INTERVAL_S = 1.0
 GRACE_S = 30.0
 """Time allowed for cleanup after the limit."""
@@ -79,7 +81,7 @@ def time_limits(seconds: float, unblock: Callable[[], None] | None = None) -> It
 
 @contextlib.contextmanager
 def unblocking_on(signums: Collection[int], unblock: Callable[[], None], give_up: Callable[[], None]) -> Iterator[None]:
-    """After one of these signals, call `unblock` every second for as long as the main thread stays in the same call.
+    """After one of these signals, call `unblock` every second for as long as C code delays the handlers.
 
     Calls `give_up` after `GRACE_S` of that. Does nothing if an event loop needs the process's only wakeup descriptor.
     """
@@ -88,14 +90,19 @@ def unblocking_on(signums: Collection[int], unblock: Callable[[], None], give_up
         return
     ended = threading.Event()
     reader, writer = os.pipe()
+    handled_probes: list[int] = []
+
+    def is_blocked() -> bool:
+        handled_probes.clear()
+        signal.pthread_kill(threading.main_thread().ident or 0, PROBE_SIGNAL)
+        return not ended.wait(SIGNAL_INTERVAL_S) and not handled_probes
 
     def watch() -> None:
         while (signum := os.read(reader, 1)[0]) != NO_SIGNAL:
             if signum not in signums:
                 continue
-            position = _main_position()
             deadline_s = stalls.awake_s() + GRACE_S
-            while not ended.wait(SIGNAL_INTERVAL_S) and _main_position() == position:
+            while is_blocked():
                 unblock()
                 if stalls.awake_s() > deadline_s:
                     give_up()
@@ -104,6 +111,8 @@ def unblocking_on(signums: Collection[int], unblock: Callable[[], None], give_up
         exits.callback(os.close, reader)
         exits.callback(os.close, writer)
         os.set_blocking(writer, False)
+        previous_handler = set_handler(PROBE_SIGNAL, lambda signum, _: handled_probes.append(signum))
+        exits.callback(set_handler, PROBE_SIGNAL, previous_handler or signal.SIG_DFL)
         watcher = threading.Thread(target=watch, name="blocked signals", daemon=True)
         watcher.start()
         exits.callback(watcher.join)
@@ -121,14 +130,8 @@ def _replace_wakeup(old: int, new: int) -> None:
         signal.set_wakeup_fd(current)
 
 
-def _main_position() -> tuple[FrameType, int]:
-    """Return the main thread's innermost frame and its current instruction."""
-    frame = sys._current_frames()[threading.main_thread().ident or 0]  # noqa: SLF001
-    return frame, frame.f_lasti
-
-
 def _main_traceback() -> TracebackType | None:
-    frame: FrameType | None = _main_position()[0]
+    frame: FrameType | None = sys._current_frames()[threading.main_thread().ident or 0]  # noqa: SLF001
     traceback = None
     while frame is not None:
         traceback = TracebackType(traceback, frame, frame.f_lasti, frame.f_lineno or 0)

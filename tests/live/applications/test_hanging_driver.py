@@ -18,7 +18,7 @@ pytestmark = pytest.mark.cluster(nodes=1)
 
 def hang(cluster, library=ctypes.CDLL):
     pathlib.Path("pids").write_text(" ".join(str(child.pid) for child in psutil.Process().children(recursive=True)))
-    for signum in (signal.SIGINT, signal.SIGALRM, signal.SIGUSR2):
+    for signum in (signal.SIGINT, signal.SIGALRM, signal.SIGUSR2, signal.SIGURG):
         signal.siginterrupt(signum, False)
     with socket.create_connection(cluster.client_address("n1")) as idle:
         library(None).read(idle.fileno(), ctypes.create_string_buffer(1), 1)
@@ -70,3 +70,15 @@ def test_the_hang_ends_with_its_line_and_leaves_no_process(case: str, tmp_path: 
         return all(process.info["status"] == psutil.STATUS_ZOMBIE for process in left)
 
     wait_until(have_exited, "the cluster's processes exit")
+
+
+def test_a_signal_that_the_application_handles_leaves_its_connection_open(tmp_path: Path) -> None:
+    test = """
+def test_it(cluster):
+    signal.signal(signal.SIGINT, lambda *_: None)
+    with socket.create_connection(cluster.client_address("n1"), timeout=2) as idle, pytest.raises(TimeoutError):
+        threading.Timer(0.2, os.kill, [os.getpid(), signal.SIGINT]).start()
+        idle.recv(1)
+"""
+    (tmp_path / "test_it.py").write_text(PREAMBLE + test)
+    assert "1 passed" in run_pytest(tmp_path).stdout
