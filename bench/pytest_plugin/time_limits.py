@@ -7,6 +7,7 @@ driver's connections. If even that does not help, it prints all stacks and exits
 import faulthandler
 import os
 import signal
+import sys
 import warnings
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
@@ -122,7 +123,8 @@ class TimeLimits:
         if has_own_timeout and not is_teardown:  # Pytest-timeout stops its timer when a test fails.
             return
         limit_s = max(run.limit_s for run in runs)
-        if not _uses_faulthandler_timer(item.config):
+        has_debugger = "pydevd" in sys.modules  # PyCharm and VS Code call no hook at a breakpoint.
+        if not has_debugger and not _uses_faulthandler_timer(item.config):
             # Unlike a thread, this timer also works if the C code holds the GIL.
             faulthandler.dump_traceback_later(limit_s + EXIT_AFTER_S, file=stderr, exit=True)
             self._timer.callback(faulthandler.cancel_dump_traceback_later)

@@ -1,5 +1,8 @@
 """The time limit of tests with a cluster, which is shortened here."""
 
+import sys
+from unittest.mock import Mock
+
 import pytest
 
 import bench.runs.runner  # noqa: F401  Before the limit changes, so that the recovery phase keeps its own.
@@ -63,3 +66,13 @@ def test_it(cluster, pytestconfig):
 def test_a_test_may_patch_the_installation_of_signal_handlers(pytester: pytest.Pytester) -> None:
     test = "def test_it(cluster, monkeypatch): monkeypatch.setattr('signal.signal', lambda *_: None)"
     run(pytester, test).assert_outcomes(passed=1)
+
+
+def test_no_timer_ends_the_process_under_the_debugger_of_an_editor(
+    pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    start_timer = Mock()
+    monkeypatch.setattr("faulthandler.dump_traceback_later", start_timer)
+    monkeypatch.setitem(sys.modules, "pydevd", Mock())
+    run(pytester, "def test_it(cluster): pass").assert_outcomes(passed=1)
+    start_timer.assert_not_called()
