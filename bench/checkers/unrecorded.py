@@ -18,6 +18,7 @@ from bench.core.workload import KeyState, WasWritten
 from faults.phrases import counted
 
 REPLAY = "use `replay` to repeat the commands without that client"
+WITHOUT_APPLICATION = "repeat the commands without it, or add cluster.share_keys(...) to the test from `show --as-test`"
 RECORD = "put its writes inside `cluster.record`, and connect to client_address(node, recorded=True)"
 DECLARE_REQUEST = (
     'if your own client stopped or removed a node, send that request inside cluster.record("shutdown", node="n1") '
@@ -102,7 +103,7 @@ def _advice_to_share(keys: Collection[str]) -> str:
 
 def _as_unproven(violation: CheckResult, evidence: Evidence, advice: str) -> CheckResult:
     if any(evidence.records(UnrecordedRequest)):
-        advice = REPLAY
+        advice = WITHOUT_APPLICATION if any(evidence.records(KeysExposed)) else REPLAY
     reason = f"{violation.reason}; this is unproven, because another client may have changed the data; {advice}"
     return replace(violation, verdict=Verdict.ERROR, reason=reason)
 

@@ -210,6 +210,7 @@ class Commands:
             earlier.accept_exit()  # Only a test fails because of it.
         env = dict.fromkeys(os.environ) | launch["env"]  # The caller's environment replaces that of `up`.
         with recording_commands(self._cluster) as commands:
+            self._backend.external.note_unrecorded(name)  # No command can declare the keys that it changes.
             self._cluster.spawn(name, launch["command"], env=env, folder=launch["folder"])
             command = with_placeholders(launch["command"], processes.plans)
             commands.append(steps.Spawn(name, command, launch["folder"], waits))

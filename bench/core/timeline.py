@@ -499,7 +499,7 @@ class Logged(NodeRecord, frozen=True):
 
 
 class UnrecordedRequest(NodeRecord, frozen=True):
-    """The first request of a user's tool under `up` that did not become a step. From now on, any key may change."""
+    """Under `up`, the first `spawn`, or request of a tool that did not become a step. Any key may then change."""
 
 
 class UnrecordedResponse(Record, frozen=True):

@@ -37,6 +37,13 @@ while True:
         print("missed")
     time.sleep(0.1)
 """
+WRITER = """
+import http.client, itertools, sys
+connection = http.client.HTTPConnection(sys.argv[1])
+for number in itertools.cycle(range(20)):
+    connection.request("PUT", f"/kv/r{number}", '{"value": "theirs"}', {"Content-Type": "application/json"})
+    connection.getresponse().read()
+"""
 
 
 @pytest.fixture
@@ -198,3 +205,14 @@ def test_a_failure_quotes_an_application_but_its_export_does_not(
     exported = [file.read_text() for file in Path("bug").rglob("*") if file.is_file()]
     assert any("alice started" in text for text in exported)
     assert not any("hunter2" in text for text in exported)
+
+
+def test_a_tool_that_changes_the_keys_of_a_workload_is_not_blamed_on_the_system(terminal: Terminal) -> None:
+    Path("writer.py").write_text(WRITER)
+    terminal.up("1")
+    bench(terminal, "workload register")
+    bench(terminal, f"spawn tool -- {shlex.quote(sys.executable)} writer.py {{client:n1}}")
+    wait_until(lambda: terminal.run("check").returncode, "the workload reads the tool's value")
+    result = bench(terminal, "down")
+    assert "another client may have changed the data" in result
+    assert "INVALID" not in result
