@@ -12,7 +12,7 @@ from bench.checkers.waivers import waive
 from bench.core.analysis.other_clients import UnrecordedWrites, unrecorded_writes
 from bench.core.evidence import Evidence
 from bench.core.operations import Access
-from bench.core.timeline import KeysExposed, RecordingBegan, RecoveryBegan, UnrecordedRequest
+from bench.core.timeline import Exited, KeysExposed, Logged, RecordingBegan, RecoveryBegan, UnrecordedRequest
 from bench.core.verdict import CheckResult, Verdict
 from bench.core.workload import KeyState, WasWritten
 from faults.phrases import counted
@@ -66,10 +66,27 @@ def with_advice_on_requests(result: CheckResult, evidence: Evidence) -> CheckRes
     """Return a crash or an outage with advice if the test has its own client, or an ERROR if that may be the cause."""
     if result.verdict is Verdict.OUTAGE and (keys := _unreadable_keys(result, evidence)):
         return _as_unproven(result, evidence, _advice_to_share(keys))
+    if node := _stopped_by_tool(result, evidence):
+        doubt = f"this is unproven, because another client may have stopped or removed {node}"
+        advice = "use the commands `shutdown` and `member` for that"
+        return replace(result, verdict=Verdict.ERROR, reason=f"{result.reason}; {doubt}; {advice}", advice=())
     has_client = any(exposure.at_s <= (result.at_s or 0) for exposure in evidence.records(KeysExposed))
     if result.verdict in (Verdict.CRASH, Verdict.OUTAGE) and has_client:
         return replace(result, advice=(*result.advice, DECLARE_REQUEST))
     return result
+
+
+def _stopped_by_tool(result: CheckResult, evidence: Evidence) -> str:
+    """Return a node whose clean exit may explain the result, and may have been requested under `up`, or else ""."""
+    since_s = min((request.at_s for request in evidence.records(UnrecordedRequest)), default=math.inf)
+    panicked = {logged.node for logged in evidence.records(Logged) if logged.panic}
+    for exited in evidence.records(Exited):
+        is_clean = exited.exit_code == 0 and exited.node not in panicked
+        is_that_crash = result.verdict is Verdict.CRASH and result.at_s == exited.at_s and exited.node in result.nodes
+        precedes_outage = result.verdict is Verdict.OUTAGE and exited.at_s <= (result.at_s or 0)
+        if is_clean and since_s <= exited.at_s and (is_that_crash or precedes_outage):
+            return exited.node
+    return ""
 
 
 def _unreadable_keys(outage: CheckResult, evidence: Evidence) -> set[str]:

@@ -5,9 +5,10 @@ from dataclasses import replace
 import pytest
 
 from bench.backends.simulated.backend import SimulatedCluster
+from bench.checkers.crashes import no_node_crashes
 from bench.core.evidence import Evidence
 from bench.core.operations import Invoke, Operation, Outcome, Response
-from bench.core.timeline import KeysExposed, KeysShared, Record, UnrecordedRequest
+from bench.core.timeline import Exited, KeysExposed, KeysShared, Record, UnrecordedRequest
 from bench.core.verdict import CheckResult, Verdict, by_precedence
 from bench.core.workload import Rate
 from bench.runs.checking import check_all
@@ -66,6 +67,14 @@ def test_a_tool_under_up_may_have_changed_any_key() -> None:
     result = worst_result([OLD, NEW, linearizable_read(30, None)], [UnrecordedRequest(25, "n1")])
     assert result.verdict is Verdict.ERROR
     assert "`replay`" in result.reason
+
+
+@pytest.mark.parametrize(
+    ("request_s", "status", "verdict"), [(25, 0, Verdict.ERROR), (35, 0, Verdict.CRASH), (25, 1, Verdict.CRASH)]
+)
+def test_a_tool_under_up_may_have_stopped_a_node(request_s: float, status: int, verdict: Verdict) -> None:
+    evidence = as_evidence([OLD], [UnrecordedRequest(request_s, "n1"), Exited(30, "n2", exit_code=status)])
+    assert by_precedence(check_all([no_node_crashes], evidence))[0].verdict is verdict
 
 
 def test_the_doubt_begins_with_what_was_seen() -> None:
