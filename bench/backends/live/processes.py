@@ -72,7 +72,7 @@ class LiveProcesses(Processes):
         self._unannounced: list[Signalled] = []
 
     def opened(self, before_start: Callable[[str], None]) -> contextlib.AbstractContextManager[object]:
-        """Store the two callbacks, and return a context manager that kills all nodes and applications at its end.
+        """Store the callback, and return a context manager that kills all nodes and applications at its end.
 
         `before_start` runs before each node starts.
         """

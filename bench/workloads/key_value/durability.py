@@ -46,7 +46,7 @@ def acknowledged_writes_survive(evidence: Evidence) -> CheckResult:
         return replace(wrong[0], is_secondary=True)
     written = [history for history in written if not unrecorded_writes(evidence).shared_patterns(history.key)]
     if not written:
-        return CheckResult(CHECK, Verdict.SKIPPED, "other clients have written each key last")
+        return CheckResult(CHECK, Verdict.SKIPPED, "every written key is shared with other clients")
     readers_of_keys = [_readers(history, evidence.derive(Replicas)) for history in written]
     if unread := readers_of_keys.count(set()):
         reason = f"{unread} of {counted(len(written), 'written key')} not read back after the last acknowledged write"

@@ -34,7 +34,7 @@ def run_messengers(scenario: Callable[[Cluster], None], runs: Path, system: str 
 
 
 def result_of(run: Run, check: str) -> CheckResult:
-    """Return one check's result. The run's verdict is never VALID, because these nodes serve no workload."""
+    """Return one check's result."""
     return next(result for result in run.results if result.check == check)
 
 
