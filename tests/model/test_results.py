@@ -218,6 +218,16 @@ def test_a_leaderless_node_that_ignores_its_peers_is_an_outage(node: str, tmp_pa
     assert f"{node} did not complete a majority" in run.decisive.reason
 
 
+def test_the_data_is_read_again_after_a_pause_that_may_have_caused_an_election(tmp_path: Path) -> None:
+    def scenario(cluster: Cluster) -> None:
+        cluster.put("x", "1")
+        cluster.restart("n3")
+
+    evidence = run_register(tmp_path, scenario, "", SHORT_TIMEOUTS).stored.evidence()
+    resumed_s = max(majority.at_s for majority in evidence.records(BareMajority))
+    assert any(op.value == "1" for op in evidence.history if op.invoked_s >= resumed_s)
+
+
 def test_a_store_that_needs_every_node_passes_with_the_advised_key(tmp_path: Path) -> None:
     def scenario(cluster: Cluster) -> None:
         cluster.restart("n3")

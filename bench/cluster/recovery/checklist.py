@@ -169,12 +169,22 @@ class RecoveryChecklist:
 
     def unread_by_cluster(self) -> Sequence[Request]:
         """Return the data-verifying reads that no node has served, or else a linearizable read until one succeeds."""
-        unread = self.unread(*self.servers)
+        unread = self.unread(*self.servers) or self._unread_since_pauses
         has_linearizable = any(op.ok and op.request.access is Access.LINEARIZABLE_READ for op in self._reads)
         if unread or has_linearizable or self._workload.read is None:
             return unread
         name = next((op.request.objects[0] for op in self._writes if op.ok), "end")
         return [self._workload.read(name)]
+
+    @cached_property
+    def _unread_since_pauses(self) -> Sequence[Request]:
+        """The reads to repeat after the last pause, which may have replaced an unreported leader with a broken one."""
+        resumed_s = max((bare.at_s for bare in self._evidence.records(timeline.BareMajority)), default=-math.inf)
+        if resumed_s < self.since_s or "leader" not in self._began.lacks:
+            return ()
+        if any(self._write(node)[0] not in (CheckState.MET, CheckState.SKIPPED) for node in self.servers):
+            return ()  # Further pauses follow.
+        return self._workload.unread(self._evidence, tuple(self.servers), resumed_s)
 
     def awaits_write(self, node: str) -> bool:
         """Return whether the recovery phase still has to send `node` a write.
