@@ -22,6 +22,7 @@ HIT_S = 25
 """How long a disk fault may take to hit. Some systems preallocate their files, or rarely call fsync."""
 REACTION_S = 3
 """How long a node has to react to a disk error, before the recovery phase repairs its disk."""
+FAILOVER_S = 8
 
 
 @pytest.mark.cluster(needs=["power_loss"])
@@ -50,6 +51,8 @@ def break_a_followers_disk(cluster: Cluster, fault: type[FullDisk | FailedFsync]
         cluster.begin(fault(follower))
         cluster.wait(HIT_S, until=lambda: cluster.has_hit([follower]))
         cluster.wait(REACTION_S)
+        # With shards, this follower may have been the primary of another shard.
+        cluster.wait(FAILOVER_S, until=cluster.writes_condition(test_basics.MANY))
 
 
 SCENARIOS = {
