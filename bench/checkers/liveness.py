@@ -564,7 +564,7 @@ def _find_unserved(majority: Majority, kind: Access, shard_key: str, evidence: E
 
 
 def _streaks(attempts: Sequence[_Attempt], served_s: Sequence[float], evidence: Evidence) -> Iterator[list[_Attempt]]:
-    """Split the sorted attempts at each success, and wherever their clients had stopped trying to write.
+    """Split the sorted attempts at each success, and wherever their clients had stopped trying.
 
     No probe follows a write that a follower has refused, so it says nothing about the time until the next one.
     """
@@ -579,10 +579,15 @@ def _streaks(attempts: Sequence[_Attempt], served_s: Sequence[float], evidence: 
 
 
 def _has_given_up(streak: Sequence[_Attempt], until_s: float, evidence: Evidence) -> bool:
-    """Return whether the streak consists of writes, and all its clients were idle for a while before `until_s`."""
+    """Return whether all the streak's clients were idle for a while before `until_s`.
+
+    That ends a streak of reads only with shards, where every healthy node refuses the reads of some keys.
+    """
     last = streak[-1]
     max_pause_s = _max_pause_s(evidence.settings)
-    if last.operation.request.access is not Access.WRITE or until_s - last.at_s <= max_pause_s:
+    if until_s - last.at_s <= max_pause_s:
+        return False
+    if last.operation.request.access is not Access.WRITE and not any(evidence.records(ShardsFound)):
         return False
     clients = {attempt.operation.client for attempt in streak}
     busy = [(op.invoked_s, op.completed_s) for op in evidence.history if op.client in clients]

@@ -5,7 +5,7 @@ import pytest
 from bench.api import Cluster, Rate, Toxic, Verdict
 from bench.core.workload import OpGenerator
 from bench.workloads.key_value.requests import Freshness, Get, Put
-from tests.model.experiment import KEY, Experiment, Noise, RunExperiment
+from tests.model.experiment import KEY, Experiment, FaultKind, Noise, RunExperiment, Step
 from tests.model.system import Design, Shape, System, UnavailableError, Version
 
 LEADER = frozenset({"leader"})
@@ -109,3 +109,13 @@ def test_an_old_refusal_does_not_turn_an_election_into_an_outage(run: RunExperim
     result = run(Experiment(Design(Shape.LEADER, election_s=1), (), script=script))
 
     assert result.verdict is Verdict.VALID, str(result)
+
+
+def test_refused_reads_of_other_shards_do_not_prolong_an_earlier_election(run: RunExperiment) -> None:
+    design = Design(Shape.SHARDED, fields=frozenset({"leader"}), election_s=0.3)
+    steps = Step(FaultKind.DELAY, "n2", 2.0), Step(FaultKind.ISOLATE, "n1", 0.5, heals=False)
+    noise = Noise(client_timeout_s=8, clients=0, requests_per_deadline=5, timeout_scale=0.2, machine_stalls=True)
+
+    result = run(Experiment(design, steps, noise))
+
+    assert result.is_green, str(result)
