@@ -45,7 +45,12 @@ EXPECTATIONS = {
     "nats": Expectation(
         failed_fsync=UNKNOWN, summary="passes; a failed fsync hits nothing: it syncs every two minutes"
     ),
-    "nomad": PASSES,
+    "nomad": Expectation(
+        full_disk=VALID + OUTAGE,
+        failed_fsync=VALID + OUTAGE,
+        summary="after a follower's disk error, the leader "
+        "[may stop replicating](../../findings/hashicorp_612/README.md) to it",
+    ),
     "patroni": ASYNCHRONOUS,
     "patroni_etcd": ASYNCHRONOUS,
     "postgres": Expectation(summary="one plain server; passes, but the bench checks no data"),
