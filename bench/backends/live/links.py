@@ -236,7 +236,7 @@ class LiveLinks(Links):
         is_uncounted = "byte" in units and "byte_counts" in host.LACKS
         open_before = self.proxies.count_connections(links, port) if "byte" in units else Counter[Link]()
         of_applications = [link.reverse for link in links if link.target in self._applications]
-        dials_before = self.proxies.traffic(of_applications, "connection", port)
+        dials_before = self.proxies.traffic(of_applications, "connection", port) if of_applications else Counter[Link]()
         self._have_been_faulty.update(links)
         has_clients = any(CLIENT in link for link in links)
         if has_clients:
