@@ -59,7 +59,7 @@ def test_the_documented_tests_pass_on_the_readmes_database_and_none_is_skipped(t
     (tmp_path / "mydb").write_text(f"#!{sys.executable}\n{(TOYS / 'mydb.py').read_text()}")
     (tmp_path / "mydb").chmod(0o755)
 
-    output = run_pytest(tmp_path, "--cluster-system", "mydb.toml").stdout
+    output = run_pytest(tmp_path, *programs, "--cluster-system", "mydb.toml").stdout
 
     assert re.match(r"\d+ passed in ", output.splitlines()[-1]), output
 
