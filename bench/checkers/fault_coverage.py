@@ -112,7 +112,7 @@ def rounds_with_unmet_precondition(evidence: Evidence) -> list[CheckResult]:
 
 
 def uncounted_faults(evidence: Evidence) -> list[CheckResult]:
-    """Return a SKIPPED result for each fault of which the bench cannot tell whether it had an effect."""
+    """Return a SKIPPED result for each fault whose effect could not be counted."""
     phrases = dict.fromkeys(record.fault.phrase for record, hits in evidence.derive(_hits) if hits.missed == UNCOUNTED)
     return [CheckResult(EFFECT_OF_FAULT, Verdict.SKIPPED, f"{phrase}, but {UNCOUNTED}") for phrase in phrases]
 

@@ -1,4 +1,4 @@
-"""What the store really did in a run, according to its own records. This module uses no code of the bench."""
+"""The ground truth of a run, from the store's own records. This module uses no code of the bench."""
 
 import json
 import math
