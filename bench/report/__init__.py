@@ -5,6 +5,7 @@
 * `run_view` loads a run. `causes` selects the events that led to a violation.
 * `chart`, `node_lanes`, `client_lanes`, `link_lanes` and `log_panel` turn evidence into `shapes`, measured in seconds.
 * `drawing` lays them out as SVG. `static/chart.js` only zooms it, so the chart also works without scripts.
+* `static/topology.js` draws the nodes and their links at one moment.
 * `page` renders the HTML and stores it.
 * `terminal`, `brief` (one screen) and `link_matrix` produce plain text. `console` and `progress` print it.
 * `stacks` selects stuck threads. `log_excerpts` selects relevant log lines.
