@@ -87,7 +87,8 @@ def run(folder: Path, packages: str | Path, *arguments: str | Path) -> subproces
 def test_no_process_outlives_a_killed_pytest(tmp_path: Path) -> None:
     write_files("README.md", tmp_path)
     (tmp_path / "test_then_kill.py").write_text(KILLS_PYTEST)
-    done = run(tmp_path, ROOT, "-m", "pytest", "-v", "--disable-plugin-autoload", "-p", "bench.pytest_plugin")
+    options = ("-v", "--disable-plugin-autoload", "-p", "bench.pytest_plugin")
+    done = run(tmp_path, ROOT, "-m", "pytest", *options, "test_partition.py", "test_then_kill.py")
     assert done.returncode == -9, done.stdout
     assert "a_partition PASSED" in done.stdout
     wait_until(lambda: not find_by_env("BENCH_RUNS", str(tmp_path / "runs")), "all processes are gone")
