@@ -45,6 +45,11 @@ def process_tree(process: psutil.Process) -> list[psutil.Process]:
     return [process, *process.children(recursive=True)]
 
 
+def names(processes: list[psutil.Process]) -> list[str]:
+    """Return the names of the processes that still exist. A short-lived one may have exited since it was listed."""
+    return [process.info["name"] for process in psutil.process_iter(["name"]) if process in processes]
+
+
 def survivors(processes: list[psutil.Process]) -> list[psutil.Process]:
     return [process for process in processes if is_alive(process)]
 
@@ -103,7 +108,7 @@ def test_sigkill_of_bench_also_kills_children_of_node_scripts(terminal: Terminal
     terminal.up(f"2 --command 'sh {script} {{client.port}}'")
     bench = terminal.bench()
     processes = process_tree(bench)
-    assert [process.name() for process in processes].count("sleep") == 2
+    assert names(processes).count("sleep") == 2
     bench.kill()
     wait_until(lambda: not survivors(processes), f"{survivors(processes)} are gone")
 
@@ -113,7 +118,7 @@ def test_prometheus_exits_with_the_bench(terminal: Terminal, prometheus: Path, k
     terminal.up("1 --prometheus")
     bench = terminal.bench()
     processes = process_tree(bench)
-    assert prometheus.name in {process.name() for process in processes}
+    assert prometheus.name in names(processes)
     assert requests.get(f"{terminal.status()['prometheus']}/-/healthy", timeout=10).ok
     if killed:
         bench.kill()
