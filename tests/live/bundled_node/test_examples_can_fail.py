@@ -31,8 +31,10 @@ def test_the_file_fails_for_a_seeded_bug_or_a_wrong_setting(file: Path, tmp_path
     test, failure = FAILURES[file.name]
     shutil.copy(file, tmp_path)
     (tmp_path / "conftest.py").write_text(SHORTER_WAITS)
+    # On a busy machine, the tight profile would lose its leader before the test adds latency.
+    scale = 2 if option.endswith("tight") else 0.5
 
-    output = run_pytest(tmp_path, "-k", test, "--cluster-timeout-scale=0.5", *option.split()).stdout
+    output = run_pytest(tmp_path, "-k", test, f"--cluster-timeout-scale={scale}", *option.split()).stdout
 
     assert output.splitlines()[-1].startswith("1 failed"), output
-    assert failure in output
+    assert failure in output, output
