@@ -18,7 +18,6 @@ from bench.report.log_excerpts import read_log
 from bench.report.run_view import RunView
 from bench.runs.checking import DATA_NOT_CHECKED, NO_DATA
 from bench.runs.runner import Run
-from bench.systems.stacks import hook_files
 
 MAX_ROWS = 200
 """The maximum number of tests in the table, because GitHub limits the size of a step summary."""
@@ -50,8 +49,6 @@ def attach(
         item.user_properties += [("cluster_verdict", verdict.value), ("cluster_reason", reason)]
         if verdict.exit_status or item.config.stash[OPTIONS].stores_valid_runs:
             item.user_properties.append(("cluster_run", str(folder)))
-    if hook_files.hooks_requested() and run.stored.manifest.has_stack_hooks:
-        item.user_properties.append(("cluster_note", hook_files.NOTE))
     if not verdict.exit_status and any(found.check == NO_DATA.check for found in run.results):
         item.user_properties.append(("cluster_note", DATA_NOT_CHECKED))
     for found in run.results:

@@ -24,7 +24,6 @@ from bench.report.run_view import RunView
 from bench.report.stacks import MAX_STACKS, stuck_nodes
 from bench.runs import store
 from bench.runs.outcomes import STOPPED
-from bench.systems.stacks import hook_files
 
 COLUMNS = 120
 ROWS = 25
@@ -127,8 +126,6 @@ def _paths(view: RunView, replay: str) -> list[str]:
     lines = [f"report: {terminal.relative_path(view.run.report)}"]
     if view.run.manifest.digest:
         lines.insert(0, f"digest: {view.run.manifest.digest} (a hash of all events, equal on every replay)")
-    if view.run.manifest.has_stack_hooks:
-        lines.insert(0, hook_files.NOTE)
     if any(result.rule == STOPPED for result in view.results):
         option = option_name("diagnose")
         lines.insert(0, f"the run stopped at this violation, without a recovery phase; {option} runs it to its end")

@@ -41,7 +41,6 @@ from bench.runs.store import CASE, RunState, StoredRun
 from bench.scenarios.rounds import ROUNDS
 from bench.scenarios.steps.codegen import write_steps
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
-from bench.systems.stacks import hook_files
 from faults.phrases import listed, times
 
 RECENT_S = 1.0
@@ -100,8 +99,6 @@ def explain(run: StoredRun, *, whole: bool = False) -> str:
     rendered = [_section(f"{run.manifest.name}: {outcome(run)}", results(shown, evidence, system))]
     rendered += sections(details)
     rendered += advice(shown)
-    if run.manifest.has_stack_hooks:
-        rendered.append(hook_files.NOTE)
     rendered += sections(paths)
     return "\n".join(rendered)
 
@@ -146,7 +143,6 @@ def header(manifest: Manifest) -> list[str]:
         f"profile {manifest.profile}" if manifest.profile else "",
         plan.system,
         f"seeded bug {plan.seeded_bug}" if plan.seeded_bug else "",
-        "with stack hooks" if manifest.has_stack_hooks else "",
         f"digest {manifest.digest}" if manifest.digest else "",
     ]
     duration = f", {manifest.seconds:.1f} s" if manifest.seconds is not None else ""

@@ -58,7 +58,7 @@ def this_machine() -> Machine:
     )
 
 
-class Manifest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     """A run's metadata, written at its start and updated at its end."""
 
     format: int = FORMAT
@@ -84,8 +84,6 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     visibility: Visibility = Visibility.TRACES
     has_invariants: bool = False
     """Whether the fuzzer has made the run. A replay without its invariants could pass."""
-    has_stack_hooks: bool = False
-    """Whether any nodes on Python or Node.js have loaded the hooks of `bench.systems.stacks`."""
     guarantees: dict[str, str] = {}
     expected: tuple[Expected, ...] = ()
     machine: Machine = msgspec.field(default_factory=this_machine)

@@ -50,7 +50,6 @@ from bench.runs.manifest import RunKind
 from bench.runs.outcomes import FAILED_WAIT, NEVER_SERVED, STOPPED, TIME_LIMIT, Phase, classify, timeout_fails_test
 from bench.runs.specs import LIMIT_S, Announce, RunSpec, SearchHooks, Test, prepare_case
 from bench.runs.store import CheckResults, Recording, StoredRun
-from bench.systems.stacks.hook_files import SWITCH
 from bench.workloads import default_workload
 from bench.workloads.key_value.durability import acknowledged_writes_survive, count_verified
 from faults.errors import DISK_FULL_ERRNOS, UserError
@@ -609,8 +608,6 @@ def _store_simulation(cluster: SimulatedCluster, recording: Recording) -> str:
 def _unmet_precondition(spec: RunSpec, evidence: Evidence) -> str:
     if spec.precondition is None:
         return ""
-    if spec.manifest.has_stack_hooks:
-        return f"the stack hooks changed its timing; set {SWITCH}=0"
     return why_unmet(spec.precondition, evidence)
 
 

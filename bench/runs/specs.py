@@ -34,7 +34,6 @@ from bench.scenarios.rounds import Round
 from bench.scenarios.steps.calls import run_steps
 from bench.systems.protocol import SystemDefinition
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
-from bench.systems.stacks.hook_files import hooks_requested
 from bench.workloads import check_needs, default_workload, find_workload, needs_of
 from faults.arguments import convert_fields
 from faults.disk.data_loss import DiskModel
@@ -189,7 +188,6 @@ def _new_spec(
         checks=tuple(map(checking.name_of, checks)),
         visibility=visibility,
         version=definition.find_version(),
-        has_stack_hooks=hooks_requested() and manifest.system.is_third_party,
         guarantees=dict(definition.guarantees),
         expected=definition.expected,
         system_timeout_scale=definition.timeout_scale or 1.0,

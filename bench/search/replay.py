@@ -1,8 +1,7 @@
 """The replay of a case, a run or a known bug: the kind of replay, its attempts, and the exit status."""
 
-import os
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import closing, contextmanager, nullcontext
+from contextlib import closing
 from dataclasses import replace
 from enum import Enum, auto
 from functools import partial
@@ -25,9 +24,7 @@ from bench.search.case_options import CaseOptions, find_case
 from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
 from bench.systems.spec import SystemSpec
-from bench.systems.stacks import hook_files
 from faults.errors import UserError
-from faults.unpatched import environment
 
 PrepareRunner = Callable[[CaseOptions, str, str | None], CaseRunner]
 ReplayUntilKept = Callable[[Callable[[OnFailure], Run], int, Callable[[Run], None]], Iterator[Run]]
@@ -99,8 +96,7 @@ class Replay:
         case, name, self._case_options = find_case(origin, self._case_options, self._options.round_file)
         self._name = source if self._bug else name
         self._case = with_repeat(case, self._options.repeat) if self._options.repeat else case
-        self._earlier = _earlier_violation(case, origin)
-        if self._earlier or Path(origin).resolve().is_relative_to(FINDINGS):
+        if case.violation or _is_failed_live_run(origin) or Path(origin).resolve().is_relative_to(FINDINGS):
             self.is_known_to_fail = True
 
     def _kind_for_case(self) -> ReplayKind:
@@ -134,13 +130,11 @@ class Replay:
         if self.kind is ReplayKind.VERIFY:
             self.reproduction = Reproduction(self._case, self._options.ignored)
             yield from self._verify(runner, self.reproduction)
-            return
-        with self._stack_hooks():
-            if self.kind is ReplayKind.KEEP:
-                print_lines(self._out, "replaying until the violation reproduces")
-                yield from replay_until_kept(partial(runner.record, self._case), self._attempts, self._print_miss)
-            else:
-                yield from self._run_attempts(runner)
+        elif self.kind is ReplayKind.KEEP:
+            print_lines(self._out, "replaying until the violation reproduces")
+            yield from replay_until_kept(partial(runner.record, self._case), self._attempts, self._print_miss)
+        else:
+            yield from self._run_attempts(runner)
 
     def _run_scenario(self) -> Iterator[Run]:
         from bench.runs.scenario_replay import replay_scenario  # Pytest is slow to import.
@@ -171,15 +165,8 @@ class Replay:
         return run
 
     def _verify(self, runner: CaseRunner, reproduction: Reproduction) -> Iterator[Run]:
-        """Test whether a known failure recurs: yield --attempts runs or, by default, as many as `reproduction` needs.
-
-        Hooks for thread stack dumps change the timing, so a run with them cannot confirm a fix. Only an extra first
-        attempt uses them.
-        """
+        """Yield --attempts runs of a known failure or, by default, as many as `reproduction` needs."""
         run_once = partial(self._run_once, runner)
-        with self._stack_hooks(may_enable=not self._options.attempts) as is_added:
-            if is_added:
-                yield reproduction.add(run_once(self._case))
         if self._options.attempts:
             yield from map(reproduction.add, self._run_attempts(runner))
             yield from reproduction.replay_original(run_once)
@@ -203,20 +190,6 @@ class Replay:
             with closing(runner.run_all([self._case] * self._attempts)) as results:
                 yield from (result.finished_run for result in follow(self._out, results))
 
-    @contextmanager
-    def _stack_hooks(self, *, may_enable: bool = True) -> Iterator[bool]:
-        """During the block, prepare third-party nodes for thread stack dumps if the case once ended in an OUTAGE.
-
-        $BENCH_STACK_HOOKS takes precedence if it is set. Yields whether this method enabled the dump hooks.
-        """
-        is_third_party = SystemSpec.parse(self._case.system).is_third_party
-        is_useful = self._earlier is Verdict.OUTAGE and is_third_party
-        is_added = may_enable and is_useful and hook_files.SWITCH not in os.environ
-        with environment(**{hook_files.SWITCH: "1"}) if is_added else nullcontext():
-            if hook_files.hooks_requested() and is_third_party:
-                print_lines(self._out, hook_files.NOTE)
-            yield is_added
-
     def _print_miss(self, run: Run) -> None:
         print_case_result(console(stderr=True), CaseResult.of(self._case, run))
 
@@ -230,13 +203,10 @@ class Replay:
         return (Verdict.UNKNOWN if verdict is Verdict.SKIPPED else verdict).exit_status
 
 
-def _earlier_violation(case: Case, source: str) -> Verdict | None:
-    """Return the verdict of the violation stored in the case, or else found by the live run `source`, or None."""
-    if case.violation:
-        return Verdict(case.violation.verdict)
+def _is_failed_live_run(source: str) -> bool:
     run = case_file.live_run_of(source)
     verdict = run.manifest.verdict if run else None
-    return verdict if verdict and verdict.is_violation else None
+    return verdict is not None and verdict.is_violation
 
 
 def follow(out: Console, results: Iterable[CaseResult]) -> Iterator[CaseResult]:

@@ -14,7 +14,6 @@ from bench.core.operations import Access, Invoke
 from bench.core.steps import AwaitDeadline, Heal, Inject, Send, StartClients, Step, Steps, Wait
 from bench.runs.reproduction import SKIP, ReplayOutcome, Reproduction, stored_violation, with_rate
 from bench.runs.runner import Run, run_case
-from bench.systems.stacks.hook_files import SWITCH
 from faults.kinds import Cut, FailedFsync, Kill
 from tests.model.backend import LATENCY_S, ModelBackend, in_place_of_processes
 from tests.model.experiment import write_config
@@ -100,12 +99,6 @@ def test_a_wait_follows_the_timing(bug: Bug, steps: tuple[Step, ...], timing: Ti
     case = kept(bug, steps, tmp_path)
     assert answer(case, bug, timing) is ReplayOutcome.REPRODUCED
     assert answer(case, None, timing) is ReplayOutcome.FIXED
-
-
-def test_an_attempt_with_stack_hooks_is_inconclusive(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    case = kept(Bug.LOSES_WRITES, STEPS[Bug.LOSES_WRITES], tmp_path)
-    monkeypatch.setenv(SWITCH, "1")
-    assert answer(case, None) is ReplayOutcome.INCONCLUSIVE
 
 
 @pytest.mark.parametrize("file", ["", "case.json"])

@@ -11,7 +11,6 @@ from bench.checkers.liveness import ACCESSES, healthy_majority_is_available
 from bench.cluster.backend.protocol import Stacks
 from bench.core.timeline import DumpReason, StacksDumped, select
 from bench.core.verdict import Verdict
-from bench.systems.stacks.hook_files import hooks_requested, why_no_hook
 from bench.systems.stacks.python import has_event_loop
 from bench.systems.stacks.runtimes import threads_of
 from bench.systems.stacks.threads import NoStacksError, as_text, counted_stacks, from_text
@@ -21,6 +20,7 @@ POLL_S = 0.25
 CHECK_SHARE = 0.1
 """The fraction of time spent on outage checks while requests fail, which can last long without a majority."""
 MAX_OUTAGES = 5
+NO_TASKS = "a waiting asyncio task has no thread; to see tasks, add an action `stacks` to your config"
 
 
 class LiveStacks(Stacks):
@@ -58,7 +58,7 @@ class LiveStacks(Stacks):
         else:
             file = node.plan.folder / f"stacks-{at_s:.1f}-{dump_reason}.txt"
             file.write_text(text or as_text(threads))
-            problem = why_no_hook() if has_event_loop(threads) and not hooks_requested() else ""
+            problem = NO_TASKS if has_event_loop(threads) else ""
             path = str(file.relative_to(self._state.recording.folder))
             dumped = StacksDumped(at_s, name, dump_reason, counted_stacks(threads), path, problem)
         self._state.timeline.record(dumped)

@@ -25,7 +25,6 @@ from bench.systems.direct_traffic import DirectTraffic
 from bench.systems.program import MAX_LINE_CHARS, ProgramProcess
 from bench.systems.protocol import NodePlan
 from bench.systems.sessions import ThreadLocalSession
-from bench.systems.stacks.hook_files import hooks_requested, with_hooks
 from faults.errors import UserError
 from faults.host import host
 from faults.links import Address
@@ -159,7 +158,7 @@ class ConfiguredNode(ProgramProcess):
             home=plan.folder,
             interceptor=plan.interceptor(plan.dial, logs),
             stream=stream,
-            env=with_hooks(self._env, plan.folder / "hooks") if hooks_requested() else self._env,
+            env=self._env,
             folder=folder / fill(config.working_folder, fields),
             on_line=self._scan_line,
             log_files=logs,

@@ -351,8 +351,8 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
     stop: NodeAction | None = None
     """Shuts a node down gracefully. Without it, the bench sends SIGTERM."""
     stacks: NodeAction | None = None
-    """Returns the stacks of a node as text, with a paragraph for each thread. The node must keep running. Go, the JVM,
-    Python and Node.js do not need it, and neither do native programs where gdb is installed."""
+    """Returns the stacks of a node as text, with a paragraph for each thread. The node must keep running. Go, the JVM
+    and Python do not need it, and neither do native programs where gdb is installed."""
     operations: dict[Word, NodeAction] = {}
     """Additional admin operations, such as a compaction, by name. They must not change what clients can read."""
 

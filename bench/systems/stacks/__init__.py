@@ -1,4 +1,4 @@
 """Stack dumps of a node's processes, taken from outside while they keep running.
 
-`runtimes` picks the module for a process's language. Python and Node.js load `hooks/` on request, for async tasks.
+`runtimes` picks the module for a process's language.
 """

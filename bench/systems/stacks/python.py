@@ -1,19 +1,14 @@
-"""Python stack dumps: threads from py-spy, and asyncio tasks from `hooks/sitecustomize.py`."""
+"""Python stack dumps, from py-spy."""
 
 import contextlib
 import json
-import os
 import re
 import shutil
-import signal
 import sysconfig
 
-from bench.systems.stacks.hook_files import request_dump
 from bench.systems.stacks.threads import Frame, NoStacksError, Thread, output_of
-from faults.processes import proc, tracing
+from faults.processes import tracing
 
-SIGNAL_OFFSET = 9
-"""The signal that the hook handles, as an offset from SIGRTMIN."""
 STANDARD = re.compile(r"<frozen |.*/lib/python3[\d.]*t?/(?!.*-packages/)")
 READ_ATTEMPTS = 3
 """Py-spy does not stop the process, so a read can fail when a thread exits."""
@@ -27,14 +22,10 @@ def py_spy() -> str:
     return found
 
 
-def threads_and_tasks(pid: int) -> list[Thread]:
-    """Return all threads, and the asyncio tasks if the hook is loaded. Raises NoStacksError if py-spy fails."""
+def python_threads(pid: int) -> list[Thread]:
+    """Return all threads. Raises NoStacksError if py-spy fails."""
     tracing.allow(pid)
     threads = _threads(pid)
-    number = signal.SIGRTMIN + SIGNAL_OFFSET
-    if has_event_loop(threads) and proc.handles(pid, number):
-        with contextlib.suppress(NoStacksError):  # The main thread is blocked, which its own stack shows.
-            threads += request_dump(pid, lambda _: os.kill(pid, number))
     return [Thread(name, [_with_origin(frame) for frame in frames]) for name, frames in threads]
 
 

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import psutil
 
-from bench.systems.stacks import go, hook_files, jvm, native, python
+from bench.systems.stacks import go, jvm, native, python
 from bench.systems.stacks.threads import NoStacksError, Thread
 from faults.host import host
 from faults.processes import launcher, proc, tracing
@@ -41,10 +41,14 @@ def _java_debugger(pid: int) -> str:
     return f"jdb -connect com.sun.jdi.ProcessAttach:pid={pid}" if has_agent else f"jhsdb clhsdb --pid {pid}"
 
 
+def _nodejs_threads(_pid: int) -> list[Thread]:
+    raise NoStacksError("the stacks of Node.js cannot be read from outside")
+
+
 GO = Runtime(go.goroutines, "dlv attach {}".format)
 JVM = Runtime(jvm.java_threads, _java_debugger)
-PYTHON = Runtime(python.threads_and_tasks, _python_debugger)
-NODEJS = Runtime(hook_files.nodejs_threads, "node inspect -p {}".format)
+PYTHON = Runtime(python.python_threads, _python_debugger)
+NODEJS = Runtime(_nodejs_threads, "node inspect -p {}".format)
 NATIVE = Runtime(native.native_threads, "gdb -p {}".format)
 BY_FILE = {r"libjvm\.so": JVM, r"(lib)?python3[\d.]*t?(\.so.*)?": PYTHON, r"node(js)?|libnode\.so.*": NODEJS}
 """The runtimes by the name of their program or library."""

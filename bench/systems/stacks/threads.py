@@ -39,7 +39,7 @@ class Frame(NamedTuple):
 
 
 class Thread(NamedTuple):
-    """A thread, a goroutine, a task or a pending promise."""
+    """A thread or a goroutine."""
 
     name: str
     frames: Sequence[Frame]

@@ -6,7 +6,6 @@ import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
-import psutil
 import pytest
 
 from tests.docs import PAGES, ROOT, apply_diff, write_files
@@ -53,7 +52,6 @@ def test_the_tutorial_keeps_its_outage_and_shows_the_stuck_line(terminal: Termin
     assert_is_stuck(output, terminal)
     for row in terminal.status()["nodes"]:
         assert re.search(rf"attach: .* {row['pid']}\n", output)
-        assert "BENCH_STACKS" not in psutil.Process(row["pid"]).environ(), "nobody has requested the hooks"
     assert terminal.run("heal").stdout.startswith("healed: ")
     assert terminal.run("logs", "n1").returncode == terminal.run("down").returncode == 0
     rest = final_output(test).partition(IS_KEPT)[2]

@@ -12,8 +12,6 @@ import pytest
 
 from bench.backends.live.waiting import wait_until
 from bench.core.timeline import Stack
-from bench.systems.stacks.hook_files import with_hooks
-from bench.systems.stacks.python import SIGNAL_OFFSET
 from bench.systems.stacks.runtimes import attach_commands, threads_of
 from bench.systems.stacks.threads import NoStacksError, counted_stacks
 from faults.processes import tracing
@@ -34,7 +32,7 @@ def start(tmp_path: Path) -> Iterator[Start]:
         require_program(str(argv[0]))
         output = tmp_path / "output"
         output.touch()
-        env = with_hooks(os.environ, tmp_path / "hooks")
+        env = dict(os.environ)
         process = launch_program(
             ["/bin/sh", "-c", '"$@"; exit', "sh", *map(str, argv)], env=env, output=output, name="stuck"
         )
@@ -63,26 +61,16 @@ def assert_stuck_at(process: ManagedProcess, expected: Sequence[tuple[int, str]]
     assert psutil.Process(process.pids()[-1]).status() != psutil.STATUS_STOPPED
 
 
-def test_python_shows_threads_and_tasks(start: Start) -> None:
+def test_python_shows_its_threads(start: Start) -> None:
     process = start(sys.executable, STUCK / "stuck.py")
-    assert_stuck_at(process, [(3, "wait_for_lock (stuck.py:10)"), (2, "wait_for_event (stuck.py:14)")])
+    assert_stuck_at(process, [(3, "wait_for_lock (stuck.py:9)")])
 
 
-def test_nodejs_shows_pending_promises_and_an_endless_loop(start: Start) -> None:
-    process = start("node", STUCK / "stuck.cjs")
-    assert_stuck_at(process, [(3, "waitForLock (stuck.cjs:2)"), (1, "spin ")])
+def test_nodejs_has_a_debugger_but_no_stacks(start: Start) -> None:
+    process = start("node", "-e", "console.log('ready'); setInterval(() => {}, 1000)")
+    with pytest.raises(NoStacksError, match="add an action `stacks`"):
+        threads_of(process.pids())
     assert attach_commands(process.pids()) == [f"node inspect -p {process.pids()[-1]}"]
-
-
-def test_an_error_in_the_hook_of_python_does_not_reach_the_program(tmp_path: Path) -> None:
-    code = f"import signal; signal.raise_signal(signal.SIGRTMIN + {SIGNAL_OFFSET})"
-    subprocess.run([sys.executable, "-c", code], env=with_hooks(os.environ, tmp_path / "missing"), check=True)
-
-
-def test_an_error_in_the_hook_of_nodejs_does_not_reach_the_program(tmp_path: Path) -> None:
-    require_program("node")
-    code = "Object.freeze(Error); Promise.resolve()"
-    subprocess.run(["node", "-e", code], env=with_hooks(os.environ, tmp_path), check=True)
 
 
 def test_a_released_go_program_shows_its_goroutines(start: Start, toxiproxy: Path) -> None:
@@ -131,4 +119,4 @@ def test_a_descendant_makes_a_call_for_the_bench_and_goes_on(start: Start) -> No
     pid = process.pids()[-1]
     tracing.call_prctl(pid, PR_SET_NO_NEW_PRIVS, 1)
     assert "NoNewPrivs:\t1" in Path(f"/proc/{pid}/status").read_text()
-    assert_stuck_at(process, [(2, "wait_for_event")])
+    assert_stuck_at(process, [(3, "wait_for_lock")])

@@ -79,8 +79,8 @@ def test_the_output_of_an_action_is_counted_without_its_addresses() -> None:
 
 
 def test_an_incomplete_dump_does_not_claim_that_nothing_is_stuck() -> None:
-    dumped = StacksDumped(30, "n1", DumpReason.OUTAGE, (IDLE,), "stuck.txt", "use the hook")
-    assert lines(OUTAGE, HEALTHY, dumped) == ["incomplete stacks of n1: use the hook"]
+    dumped = StacksDumped(30, "n1", DumpReason.OUTAGE, (IDLE,), "stuck.txt", "no tasks")
+    assert lines(OUTAGE, HEALTHY, dumped) == ["incomplete stacks of n1: no tasks"]
 
 
 def test_idle_loops_are_not_stuck_although_no_healthy_node_had_them() -> None:
