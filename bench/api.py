@@ -4,7 +4,8 @@ A pytest test needs no import, because the fixture `cluster` is a `Cluster`. Sta
 
 * Your own programs: `Cluster.spawn` returns a `Process`, as `Cluster.process` does for a node.
 * Declaring: `fault_round` with its `RoundContext`, `Load` and `Sides`, and `Settings` with its
-  `NodeSettings`. The fixture `run_rounds` takes a `PlannedRound`, and a generated test has a `Precondition`.
+  `NodeSettings`. The fixture `run_rounds` takes a `PlannedRound`, and a generated test has a `StoredViolation`
+  with its `FailureSignature` and `Precondition`.
 * Faults, for `Cluster.inject` and `Cluster.begin`: `Kill`, `Pause`, `SlowDisk`, `Cut` and the others, and `Trigger`.
 * Links: `Link`, `CLIENT`, `Mode`, and the sets of links from `peer_links` and `cuts`.
 * Requests, for `Cluster.send`: `Put`, `Get`, `Delete`, `Join`, `Leave`, `Transfer` and `Perform`. Their result is an
@@ -29,7 +30,7 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Access, Join, Leave, Operation, Outcome, Perform, Transfer
 from bench.core.status import NodeStatus
 from bench.core.verdict import CheckResult, Verdict
-from bench.core.violation import Precondition
+from bench.core.violation import FailureSignature, Precondition, StoredViolation
 from bench.core.workload import Rate
 from bench.workloads.custom import linearizable_as
 from bench.workloads.key_value.requests import Delete, Get, Put
@@ -79,6 +80,7 @@ __all__ = [
     "DiskLoss",
     "Evidence",
     "FailedFsync",
+    "FailureSignature",
     "FileSyscall",
     "FullDisk",
     "Get",
@@ -110,6 +112,7 @@ __all__ = [
     "Shutdown",
     "Sides",
     "SlowDisk",
+    "StoredViolation",
     "Strand",
     "Toxic",
     "Transfer",

@@ -58,7 +58,7 @@ def replay_command(shared: CaseOptions, source: str, wants_json: bool, **values:
 
     A case from a search stores its violation. The result is "reproduced", with the violation's exit status, "fixed",
     with 0, or "inconclusive", with 125. Only attempts that meet the violation's precondition count towards a fix, and
-    the case as it was found must pass too. Another violation changes 0 into 125.
+    the case as it was found must pass too. With another violation, the result is "failed", with that one's status.
 
     BUG is a name from `list --bugs`. A seeded bug runs on the bundled node, unless it needs the fuzzer's invariants.
     A third-party bug runs live on the affected version, and then on the fixed one, if any.
@@ -124,7 +124,7 @@ def _print_result(out: Console, replay: Replay, runs: list[Run], *, is_brief: bo
     elif replay.is_known_to_fail and not worst_run(runs).verdict.is_violation:
         attempts = counted(len(runs), "attempt")
         print_lines(
-            out, f"{ReplayOutcome.INCONCLUSIVE}: the failure reproduced in 0 of {attempts}, which proves no fix"
+            out, f"{ReplayOutcome.INCONCLUSIVE}: the failure was not reproduced in {attempts}, which proves no fix"
         )
     shown = worst_run((reproduction and reproduction.failed) or runs)
     is_answered = reproduction and shown.verdict is Verdict.VALID

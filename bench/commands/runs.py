@@ -60,11 +60,13 @@ def runs_command(keep: int | None) -> None:
     type=click.Path(path_type=Path, file_okay=False),
     help="Write a bug report for a maintainer into this folder.",
 )
-@click.option("--as-test", is_flag=True, help="Print a run of `up`, `explore` or `doctor` as a pytest test.")
+@click.option(
+    "--as-test", is_flag=True, help="Print a case, or a run of `up`, `explore` or `doctor`, as a pytest test."
+)
 def show_command(name: str, in_browser: bool, svg: Path | None, folder: Path | None, as_test: bool) -> None:
     """Show a run's check results, the log lines that explain them, and its timeline.
 
-    RUN is an ID from `runs`, a run's folder, or `last`. --as-test also takes a case in a run's folder.
+    RUN is an ID from `runs`, a run's folder, or `last`. --as-test also takes any case file.
     """
     out = console()
     if as_test:
@@ -99,10 +101,8 @@ def _print_test(name: str) -> None:
     click.echo(test.source, nl=False)
     for warning in test.warnings:
         click.echo(f"bench: warning: {printable(warning)}", err=True)
-    if generated_test.SHRUNK in test.warnings:
-        click.echo(printable(f"to confirm a fix: {terminal.replay_command_for(file, run.manifest)}"), err=True)
-    if generated_test.NO_RATE in test.warnings:
-        click.echo(printable(f"to shrink and measure it: {terminal.shrink_command_for(file, run.manifest)}"), err=True)
+    if test.hint:
+        click.echo(printable(test.hint), err=True)
 
 
 def _prune(folder: Path, keep: int) -> None:

@@ -7,8 +7,8 @@ import msgspec
 from faults.arguments import convert_fields
 from faults.phrases import listed
 
-FALSE_FIX_PROBABILITY = 0.05
-"""The accepted probability that a bug still exists although no attempt reproduced it."""
+MISS_ESTIMATE = 0.05
+"""Attempts are added until the estimated chance that all miss the bug is this low. For one bug, it can be higher."""
 MAX_ATTEMPTS = 40
 """The limit on a replay's attempts. It is enough for a violation that reproduces in one run of ten."""
 
@@ -49,7 +49,7 @@ class FailureSignature(NamedTuple):
 class Precondition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
     """The events that a run needs to reproduce a given failure. Immutable; all arguments are keywords.
 
-    The bench derives it from the failure, and writes it into the case and into the marker of the generated test. A run
+    The bench derives it from the failure, and writes it into the case and into the generated test. A run
     that misses it is inconclusive (docs/guides/fixing.md). Raises UserError for a field of the wrong type.
     """
 
@@ -75,7 +75,10 @@ class Precondition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
 
 
 class StoredViolation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The violation that a case stores for its replays to look for, and how often it has reproduced."""
+    """The violation that a case or a generated test looks for, and how often it has reproduced.
+
+    Immutable; all arguments are keywords. Raises UserError for a field of the wrong type.
+    """
 
     verdict: Literal["INVALID", "CRASH", "OUTAGE", "FAILED"]
     signature: FailureSignature
@@ -90,10 +93,12 @@ class StoredViolation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
     ignored: tuple[str, ...] = ()
     """The failure signatures that the search ignored. They never count as this violation, however similar."""
     reproduced: Annotated[int, msgspec.Meta(ge=0, le=1000)] = 0
+    """The number of replays that had this violation. With 0, no replay can confirm a fix."""
     attempts: Annotated[int, msgspec.Meta(ge=0, le=1000)] = 0
     """The number of replays with the bug present, including the `reproduced` ones. The original run does not count."""
 
     def __post_init__(self) -> None:
+        convert_fields(self)
         if self.reproduced > self.attempts:
             raise ValueError("`reproduced` must not exceed `attempts`")
 
@@ -109,6 +114,6 @@ class StoredViolation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
         chance = 1.0
         for misses in range(MAX_ATTEMPTS):
             chance *= (self.attempts - self.reproduced + misses + 1) / (self.attempts + misses + 2)
-            if chance <= FALSE_FIX_PROBABILITY:
+            if chance <= MISS_ESTIMATE:
                 return misses + 1
         return MAX_ATTEMPTS

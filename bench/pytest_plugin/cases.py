@@ -1,28 +1,40 @@
-"""Cases as pytest tests: a file NAME.case.json, and the rounds of the fixture `run_rounds`."""
+"""Cases as pytest tests: a file NAME.case.json, and the fixtures `run_rounds` and `run_steps`."""
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+import itertools
+import sys
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Any
 
+import msgspec
 import pytest
-from msgspec import Meta
 from msgspec.structs import replace
 
 from bench.core.case import Case, LoadSize, PlannedRound, Rounds
 from bench.core.errors import UnsupportedError
-from bench.core.verdict import CheckResult, Verdict, count_waivers, first_violation
-from bench.core.violation import Precondition
+from bench.core.steps import Steps
+from bench.core.verdict import Verdict, count_waivers
+from bench.core.violation import StoredViolation
 from bench.pytest_plugin import reporting, runs
 from bench.pytest_plugin.options import OPTIONS
+from bench.pytest_plugin.time_limits import uncaptured
 from bench.runs import case_file
-from bench.runs.reproduction import REPRODUCTION_ATTEMPTS, ReplayOutcome, Reproduction, find_in, retry, why_inconclusive
+from bench.runs.reproduction import (
+    REPRODUCTION_ATTEMPTS,
+    ReplayOutcome,
+    Reproduction,
+    find_in,
+    retry,
+    why_inconclusive,
+    without_rate,
+)
 from bench.runs.runner import Run, run_case, worst_run
-from bench.runs.specs import LEFT_OUT
+from bench.runs.specs import LEFT_OUT, RunSpec, Test, WrittenSteps
 from bench.systems.config.threads import mute_drivers
 from bench.systems.spec import DEFAULT_SYSTEM, NAMES, SystemSpec
 from faults.arguments import convert, converts_arguments
-from faults.errors import UserError, require_known
+from faults.errors import UserError, printable
 
 
 def replay_case(item: pytest.Item, system: str | Path) -> None:
@@ -43,22 +55,7 @@ def replay_case(item: pytest.Item, system: str | Path) -> None:
         round_file = own_rounds if isinstance(case.body, Rounds) and own_rounds.exists() else None
         backend = options.backend or case_file.default_backend(case, keep=options.keep)
         runs.fetch(item.config, spec, backend)
-        run_once = partial(_run_once, item, backend, item.path.name.removesuffix(".case.json"), round_file)
-        keeps = _keeps_cluster(item.config, backend)
-        attempts = REPRODUCTION_ATTEMPTS if keeps else 1
-        if backend != "live" or not case.violation:
-            _conclude(item, list(retry(partial(run_once, case), attempts, until=_ends_test)))
-            return
-        reproduction = Reproduction(case)
-        for run in reproduction.run_attempts(run_once, at_least=attempts):
-            if keeps and _ends_test(run):
-                break
-        summary = "\n".join(reproduction.lines())
-        if case.violation.attempts:
-            item.add_report_section("call", "replay", summary)
-        _conclude(item, reproduction.runs, reproduction.failed)
-        if reproduction.outcome is ReplayOutcome.INCONCLUSIVE:
-            raise UnsupportedError(summary)
+        _replay(item, case, backend, name=item.path.name.removesuffix(".case.json"), round_file=round_file)
 
 
 def _load_case(file: Path, configured: SystemSpec) -> Case:
@@ -73,57 +70,69 @@ def run_rounds(
     marker: Mapping[str, Any],
     /,
     *rounds: PlannedRound,
-    attempts: int = 1,
-    decisive: str | None = None,
-    needs_precondition: bool = True,
+    violation: StoredViolation | None = None,
     file: str | None = None,
     **options: Any,
 ) -> None:
-    """Run the fault rounds on new clusters until a run fails the test, or `attempts` runs have counted.
+    """Run the fault rounds on new clusters, until the `violation` has reproduced or counts as fixed.
 
-    A run counts if the round `decisive` (default: the last) met its precondition, the situation that it aims to test,
-    or with `needs_precondition=False` just completed. If too few count, the test is skipped as inconclusive. `file`
-    defines your own rounds. `options` are `repeat`, `writers`, `value_bytes` and `left_out`.
+    Without a violation, one run must pass in which the last round meets its precondition. `file` defines your own
+    rounds. `options` are `repeat`, `writers`, `value_bytes` and `left_out`.
     """
     with runs.as_test_outcome():
-        case, precondition = _case_of_marker(item, marker, _body(rounds, **options))
-        attempts = convert(attempts, Annotated[int, Meta(ge=1)], "attempts", "run_rounds")
-        if decisive:
-            require_known("planned round", decisive, [planned.name for planned in rounds])
-        backend = item.config.stash[OPTIONS].backend or "live"
+        body = _body(rounds, **options)
+        case, spec = _case_of_marker(item, marker, violation, "run_rounds", unsupported=("spare", "needs"))
+        case = replace(case, body=replace(body, nodes=len(case.plan.nodes)))
         round_file = item.config.rootpath / file if file else None
-        run_once = partial(_run_once, item, backend, item.name, round_file, case, precondition)
-        inconclusive_reason = partial(
-            why_inconclusive, round_name=decisive or rounds[-1].name, needs_precondition=needs_precondition
-        )
-        most = max(attempts, REPRODUCTION_ATTEMPTS) if _keeps_cluster(item.config, backend) else attempts
-        executed = list(retry(run_once, most, until=_ends_test, inconclusive_reason=inconclusive_reason))
-        _conclude(item, executed)
-        misses = [why for run in executed if (why := inconclusive_reason(run))]
-        if len(executed) - len(misses) < attempts:
-            raise UnsupportedError(
-                f"inconclusive: {len(misses)} of {len(executed)} attempts proved nothing; {misses[-1]}"
-            )
+        _replay(item, case, spec.manifest.backend, rounds[-1].name, name=item.name, round_file=round_file)
 
 
-def _case_of_marker(item: pytest.Item, arguments: Mapping[str, Any], body: Rounds) -> tuple[Case, Precondition | None]:
-    """Return a case that runs `body` on the marker's cluster, and any events that the marker requires of its run."""
+def run_steps(
+    item: pytest.Item,
+    marker: Mapping[str, Any],
+    /,
+    steps: Test | Mapping[str, object],
+    violation: StoredViolation | None = None,
+) -> None:
+    """Run the steps on new clusters, until the `violation` has reproduced or counts as fixed.
+
+    `steps` is a function that takes the cluster, or a schedule as it appears in a case file.
+    """
+    with runs.as_test_outcome():
+        case, spec = _case_of_marker(item, marker, violation, "run_steps")
+        if callable(steps):
+            written = WrittenSteps(steps, spec.needs, spec.manifest.command)
+            _replay(item, case, spec.manifest.backend, name=item.name, written=written)
+            return
+        case = Case.from_json(msgspec.json.encode(msgspec.to_builtins(case) | {"body": steps}))
+        options = item.config.stash[OPTIONS]
+        _replay(item, case, options.backend or case_file.default_backend(case, keep=options.keep), name=item.name)
+
+
+def _case_of_marker(
+    item: pytest.Item,
+    arguments: Mapping[str, Any],
+    violation: StoredViolation | None,
+    fixture: str,
+    unsupported: Sequence[str] = (),
+) -> tuple[Case, RunSpec]:
+    """Return a case without steps for the marker's cluster, and the specification of that cluster."""
     marker = dict(arguments)
-    if unusable := marker.keys() & {"spare", "start", "checks", "needs", "skip_inconclusive"}:
-        raise UserError(f"run_rounds does not support the marker's {', '.join(sorted(unusable))}; remove that")
+    if unusable := marker.keys() & {"start", "checks", "skip_inconclusive", *unsupported}:
+        raise UserError(f"{fixture} does not support the marker's {', '.join(sorted(unusable))}; remove that")
     workload = marker.pop("workload")  # As in a search, it selects the load and leaves the system as it is.
     spec = runs.spec_of_marker(item, **marker)
-    manifest = spec.manifest
-    plan = manifest.plan
+    plan = spec.manifest.plan
     case = Case(
         system=plan.system,
         seeded_bug=plan.seeded_bug,
         seed=plan.seed,
         settings=plan.settings,
-        workload=workload or manifest.workload,
-        body=replace(body, nodes=len(plan.nodes)),
+        workload=workload or spec.manifest.workload,
+        body=Steps(nodes=len(plan.members), spare=len(plan.spares), steps=()),
+        violation=convert(violation, StoredViolation | None, "violation", fixture),
     )
-    return case, spec.precondition
+    return case, spec
 
 
 @converts_arguments
@@ -146,33 +155,66 @@ def _keeps_cluster(config: pytest.Config, backend: str) -> bool:
     return backend == "live" and (config.stash[OPTIONS].keep or config.getoption("usepdb"))
 
 
-def _run_once(
-    item: pytest.Item,
-    backend: str,
-    name: str,
-    round_file: Path | None,
-    case: Case,
-    precondition: Precondition | None = None,
-) -> Run:
+def _replay(item: pytest.Item, case: Case, backend: str, needed_round: str = "", **options: Any) -> None:
+    """Run the case, and set the test's outcome. `options` are passed to `run_case`.
+
+    If the case stores no violation, the test is skipped unless any `needed_round` meets its precondition.
+    """
+    run_once = partial(_run_once, item, backend, itertools.count(1), **options)
+    attempts = REPRODUCTION_ATTEMPTS if _keeps_cluster(item.config, backend) else 1
+    if case.violation:
+        _verify(item, case, backend, run_once, attempts)
+        return
+
+    def why_missed(run: Run) -> str:
+        return why_inconclusive(run, needed_round) if needed_round else ""
+
+    executed = list(retry(partial(run_once, case), attempts, until=_ends_test, inconclusive_reason=why_missed))
+    decisive = worst_run(executed)
+    _report(item, executed, decisive, may_fail=True)
+    for result in decisive.results:  # Passing without one of its faults proves nothing.
+        if result.rule == LEFT_OUT or decisive.verdict is Verdict.SKIPPED:
+            raise UnsupportedError(result.reason)
+    if all(map(why_missed, executed)):
+        raise UnsupportedError(f"{ReplayOutcome.INCONCLUSIVE}: {why_missed(executed[-1])}")
+
+
+def _verify(item: pytest.Item, case: Case, backend: str, run_once: Callable[[Case], Run], at_least: int) -> None:
+    """Pass the test if the case's violation is fixed, fail it at a violation or an error, and otherwise skip it."""
+    if backend == "live":
+        reproduction = Reproduction(case)
+        for run in reproduction.run_attempts(run_once, at_least=at_least):
+            if _keeps_cluster(item.config, backend) and _ends_test(run):
+                break
+    else:  # Every simulated attempt is the same, and the rate was measured on real processes.
+        reproduction = Reproduction(without_rate(case))
+        reproduction.add(run_once(case))
+    lines = reproduction.lines()
+    summary = "\n".join(map(printable, lines))
+    item.add_report_section("call", "replay", summary)
+    failed = reproduction.failed or reproduction.errors
+    _report(item, reproduction.runs, (failed or reproduction.runs)[-1], may_fail=bool(failed))
+    if reproduction.outcome is not ReplayOutcome.FIXED:
+        raise UnsupportedError(summary)
+    item.user_properties.append(("cluster_note", printable(lines[0])))
+
+
+def _run_once(item: pytest.Item, backend: str, numbers: Iterator[int], case: Case, **options: Any) -> Run:
     config = item.config
     keep_cluster = runs.keep_cluster_of(config) if _keeps_cluster(config, backend) else None
-    until: Callable[[Sequence[CheckResult]], object] | None = None
-    if case.violation:
-        until = partial(find_in, wanted=case.violation)
-    elif precondition:  # The test of a known failure.
-        until = first_violation
+    if backend == "live":  # The attempts can take minutes.
+        with uncaptured(config):
+            print(f"\n{printable(item.nodeid)}: attempt {next(numbers)} ", end="", file=sys.stderr, flush=True)
     with mute_drivers(), runs.announcing(item, backend) as announce:
         run = run_case(
             case,
             runs=config.stash[OPTIONS].runs,
             backend=backend,
-            name=name,
-            round_file=round_file,
             on_failure=keep_cluster,
-            precondition=precondition,
             diagnose=config.stash[OPTIONS].diagnose,
             announce=announce,
-            until=until,
+            until=partial(find_in, wanted=case.violation) if case.violation else None,
+            **options,
         )
     runs.exit_if_terminated(keep_cluster, run)
     return run
@@ -182,18 +224,11 @@ def _ends_test(run: Run) -> bool:
     return run.verdict.is_failure or run.verdict is Verdict.SKIPPED
 
 
-def _conclude(item: pytest.Item, executed: Sequence[Run], preferred: Iterable[Run] = ()) -> None:
-    """Set the test's outcome from the first `preferred` run, or else from the worst of the `executed` runs.
-
-    Raises pytest's failure, or UnsupportedError for a skip.
-    """
-    decisive = next(iter(preferred), worst_run(executed))
+def _report(item: pytest.Item, executed: Sequence[Run], decisive: Run, *, may_fail: bool) -> None:
+    """Attach the `decisive` run to the test's report, and store or discard all. For `may_fail`, see `runs.report`."""
     reporting.attach_waivers(item, count_waivers(result for run in executed for result in run.results))
     try:
-        runs.report(item, decisive, decisive.stored.evidence, may_fail=True)
+        runs.report(item, decisive, decisive.stored.evidence, may_fail=may_fail)
     finally:
         for run in executed:
             runs.report_or_discard(item.config, run)
-    for result in decisive.results:  # Passing without one of its faults proves nothing.
-        if result.rule == LEFT_OUT or decisive.verdict is Verdict.SKIPPED:
-            raise UnsupportedError(result.reason)

@@ -30,7 +30,7 @@ IS_RUNNING = pytest.StashKey[bool]()
 """Present in a test's stash while its body runs."""
 MARKER = (
     "cluster(nodes=3, system=, workload=, checks=, needs=, spare=, settings=, profile=, timeout_scale=, seeded_bug=, "
-    "seed=, start=, precondition=, skip_inconclusive=): the test's cluster"
+    "seed=, start=, skip_inconclusive=): the test's cluster"
 )
 HELP = {
     "system": "the system under test, such as etcd or mydb.toml (default: the bundled node); on the command line, it "
@@ -162,6 +162,14 @@ def run_rounds(request: pytest.FixtureRequest, cluster_system: str | Path, clust
     from bench.pytest_plugin import cases
 
     return partial(cases.run_rounds, request.node, _cluster_arguments(request, cluster_system, cluster_seed))
+
+
+@pytest.fixture
+def run_steps(request: pytest.FixtureRequest, cluster_system: str | Path, cluster_seed: int) -> Callable[..., None]:
+    """A function that runs the steps of a failure on new clusters, until it has reproduced or counts as fixed."""
+    from bench.pytest_plugin import cases
+
+    return partial(cases.run_steps, request.node, _cluster_arguments(request, cluster_system, cluster_seed))
 
 
 def _start(

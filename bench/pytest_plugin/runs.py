@@ -215,8 +215,6 @@ class ClusterRun:
         report(item, run, session.evidence_so_far, may_fail=error is None or outcome.verdict is Verdict.SKIPPED)
         if error is None and self._skips_inconclusive(item) and run.verdict is Verdict.UNKNOWN:
             raise UnsupportedError(f"inconclusive: {run.decisive.check}: {run.decisive.reason}")
-        if error is None and run.missed:
-            raise UnsupportedError(f"inconclusive: {run.missed}")
 
     def _skips_inconclusive(self, item: pytest.Item) -> bool:
         return self._skip_inconclusive
@@ -252,8 +250,6 @@ class SharedClusterRun(ClusterRun):
 
     def __init__(self, owner: pytest.Module, **marker: Any) -> None:
         super().__init__(owner, **marker)
-        if self._spec.precondition:
-            raise UserError("shared_cluster cannot check a precondition: its run covers many tests; use `cluster`")
         self._marker = MARKER_DEFAULTS | {"nodes": len(self._spec.manifest.plan.members)} | marker
 
     def before_test(self, item: pytest.Item) -> None:
@@ -277,7 +273,7 @@ class SharedClusterRun(ClusterRun):
         """Return the test's `cluster` marker arguments. Raises UserError if they conflict with the shared cluster."""
         wanted = marker_arguments(item)
         differing = [name for name in wanted if name not in PER_TEST and wanted[name] != self._marker.get(name)]
-        has_own_cluster = {"cluster_factory", "run_rounds"}.intersection(getattr(item, "fixturenames", ()))
+        has_own_cluster = {"cluster_factory", "run_rounds", "run_steps"}.intersection(getattr(item, "fixturenames", ()))
         if differing and not has_own_cluster:
             raise UserError(
                 f"shared_cluster cannot apply {', '.join(differing)} from the test's marker: the module has one "

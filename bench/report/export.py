@@ -90,7 +90,7 @@ def _why_no_replay(run: StoredRun, case: Case | None) -> str:
         as_test = f"{PROGRAM} show {run.id} --as-test"
         return f"a replay cannot start the application {case.applications[0]}; add the test from: {as_test}"
     is_built_in_or_file = not manifest.file or (manifest.file.endswith(".py") and "/" in manifest.file)
-    if manifest.kind in (RunKind.TEST, RunKind.CHECKUP) or not is_built_in_or_file:
+    if manifest.kind in (RunKind.TEST, RunKind.CHECKUP) or manifest.command or not is_built_in_or_file:
         return "the run is not a case; add your test or your command"
     return ""
 

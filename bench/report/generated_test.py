@@ -1,4 +1,4 @@
-"""Generates a pytest file from an interactive run, or from a failure that a search found (docs/guides/fixing.md)."""
+"""Generates a pytest file from an interactive run or a case (docs/guides/fixing.md)."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -9,21 +9,21 @@ from msgspec.structs import replace
 from bench.checkers.fault_coverage import coverage_of
 from bench.cluster.round_engine.modifiers import MODIFIERS
 from bench.core.case import PROFILES, Case, Rounds, Settings
+from bench.core.schedule import Schedule
 from bench.core.steps import Administer, Inject, Restart, Send, Spawn, Step, Steps
 from bench.core.timeline import UnrecordedRequest
-from bench.core.verdict import CheckResult, Verdict, first_violation
+from bench.core.verdict import CheckResult, Verdict, Visibility, first_violation
 from bench.core.violation import StoredViolation
-from bench.report.terminal import relative_path, system_of
+from bench.report.terminal import relative_path, replay_command, shrink_line, system_of
 from bench.runs import case_file, checking, interactive, store
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.reproduction import stored_violation
 from bench.runs.store import StoredRun
 from bench.scenarios.rounds import ROUNDS
-from bench.scenarios.steps.codegen import write_rounds, write_steps, write_test
-from bench.systems.spec import DEFAULT_SYSTEM
+from bench.scenarios.steps.codegen import write_attempts, write_rounds, write_schedule, write_steps, write_test
+from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from bench.workloads.custom import OWN
 from bench.workloads.key_value.linearizability import linearizable
-from faults.errors import UserError
 from faults.phrases import counted
 
 BUNDLED = "the bundled node"
@@ -39,15 +39,20 @@ WITH_APPLICATIONS = (
 )
 NEEDS_NO_FAULT = "The bug needs no fault, so the recovery phase's requests, to keys such as end-1, may trigger it."
 RUNS_ROUNDS = "This test runs rounds of the search:"
-NO_RATE = "The failure was seen once, and no replay has repeated it yet, so this test may pass with the bug."
+NO_RATE = (
+    "No replay has reproduced the failure yet, so this test may miss the bug, and cannot confirm a fix. "
+    "Unless an attempt fails, it is skipped as inconclusive."
+)
+COUNT_YOURSELF = (
+    "Run it a few times with the bug, and add your counts to the violation, as in `reproduced=3, attempts=4`."
+)
+NO_VIOLATION = "The case stores no violation, so this test makes one attempt, and may pass with a bug."
 SHRUNK = (
     "The shrunk case may cover only a part of the bug, so an incomplete fix may pass this test. "
     "To confirm a fix, also run `replay` on the case, which includes the original case from before shrinking."
 )
-UNMEASURED_ATTEMPTS = 3
-"""The attempts that a generated test makes if its case was never replayed."""
-RARE_ATTEMPTS = 10
-"""The attempts that a generated test makes if no replay reproduced the failure."""
+OWN_ROUNDS = Path("rounds.py")
+"""The assumed file of any rounds that are not built in, if no run names it."""
 
 
 class GeneratedTest(NamedTuple):
@@ -56,15 +61,18 @@ class GeneratedTest(NamedTuple):
     source: str
     warnings: tuple[str, ...]
     """Why the test may pass although the user saw something wrong. Its docstring has them too."""
+    hint: str = ""
+    """The next command, if the test alone cannot confirm a fix."""
 
 
-def find_source(name: str, runs: Path) -> tuple[StoredRun, Path]:
+def find_source(name: str, runs: Path) -> tuple[StoredRun | None, Path]:
     """Return the run and the case file for a test. Raises UserError if there is no such run.
 
-    `name` is a run, or a file in its folder. "last" selects the newest run that can become a test.
+    `name` is a run, or a case file, which may have no run. "last" selects the newest run that can become a test.
     """
     if Path(name).is_file():
-        return store.find(runs, str(Path(name).absolute().parent)), Path(name)
+        folder = Path(name).absolute().parent
+        return store.read(folder) if (folder / store.HISTORY).exists() else None, Path(name)
     run = store.find(runs, name)
     if name == "last":  # A shrinking attempt, or the test of an earlier attempt, may have left a newer run.
         run = _last_with_test(store.runs_in(runs).runs) or run
@@ -91,78 +99,112 @@ def _last_with_test(runs: Sequence[StoredRun]) -> StoredRun | None:
     return next(filter(can_become_test, sorted(runs, key=saved_at, reverse=True)), None)
 
 
-def as_test(run: StoredRun, file: Path | None = None) -> GeneratedTest:
-    """Generate a pytest file from the run's failing case, or else from its recorded steps.
+def as_test(run: StoredRun | None, file: Path) -> GeneratedTest:
+    """Generate a pytest file from the case in `file` or, if that does not exist, from the run's recorded steps.
 
-    `file` is the case file, by default the run's smallest. Raises UserError if there are no steps and no failed rounds.
+    Raises UserError if there is neither.
     """
+    if run is None:
+        return _test_of_case(case_file.read(file), file, None)
     manifest = run.manifest
-    file = file or _best_file(run)
-    case = case_file.read(file) if file.exists() else None
-    if case and case.violation and (case.violation.attempts or manifest.kind is not RunKind.UP):
-        return _test_of_finding(case, case.violation, manifest)
+    case = case_file.read(file) if file.exists() else interactive.case_of(run)
+    is_incomplete = (
+        manifest.kind is RunKind.UP and not case.applications and any(run.evidence().records(UnrecordedRequest))
+    )
+    warnings = [INCOMPLETE] if is_incomplete else []
+    if case.violation or isinstance(case.body, Schedule):
+        return _test_of_case(case, file, manifest, *warnings)
     results = run.results() if manifest.verdict else checking.recheck(run)
     found = results.all if results else ()
-    violation = first_violation(found)
-    if case and violation and isinstance(case.body, Rounds):
-        stored = stored_violation(violation, coverage_of(run.evidence()))
-        return _test_of_finding(case.with_violation(stored), stored, manifest)
-    case = interactive.case_of(run)
+    if violation := first_violation(found):
+        case = case.with_violation(stored_violation(violation, coverage_of(run.evidence())))
+    if case.violation or not isinstance(case.body, Steps):
+        return _test_of_case(case, file, manifest, *warnings)
     about = [f"Recorded interactively on {system_of(manifest) or BUNDLED}, on {manifest.began:%Y-%m-%d}."]
-    if violation:
-        about.append(f"That run's result was {violation.verdict}: {violation.reason}.")
-    assert isinstance(case.body, Steps)
-    warnings = [] if violation else _why_it_may_pass(case.body.steps, found)
     if case.applications:
         about.append(WITH_APPLICATIONS)
-    elif any(run.evidence().records(UnrecordedRequest)):
-        warnings.append(INCOMPLETE)
-    settings = Settings().with_timeout_scale(manifest.timeout_scale).with_disk(case.settings.disk)
+    warnings += _why_it_may_pass(case.body.steps, found)
     source = write_test(
         _statements(case.body, manifest),
-        name=_test_name(violation),
+        name="recorded steps",
         about=[*about, *warnings, CHECKED],
-        marker=_marker(case, manifest, settings if manifest.kind is RunKind.UP and manifest.profile else case.settings),
+        marker=_marker(case, manifest),
     )
     return GeneratedTest(source, tuple(warnings))
 
 
-def _test_of_finding(case: Case, violation: StoredViolation, manifest: Manifest) -> GeneratedTest:
+def _test_of_case(case: Case, file: Path, manifest: Manifest | None, *warnings: str) -> GeneratedTest:
     body = case.body
-    attempts = violation.attempts_needed or (RARE_ATTEMPTS if violation.attempts else UNMEASURED_ATTEMPTS)
-    found = (
-        f"On {manifest.began:%Y-%m-%d}, {system_of(manifest) or BUNDLED} was {violation.verdict}: {violation.reason}."
-    )
-    rate = f"The test makes {attempts} attempts."
-    if violation.attempts:
-        failed = f"{violation.reproduced} of {violation.attempts} attempts failed"
-        rate = f"With that bug, {failed}, so the test makes {attempts}."
-    warnings: tuple[str, ...] = () if violation.reproduced else (NO_RATE,)
-    if case.found:
-        warnings += (SHRUNK,)
-    name = f"against {violation.signature}"
-    marker = _marker(case, manifest, case.settings)
-    if isinstance(body, Steps):
-        about = [found, f"{rate} {CHECKED}", *warnings]
-        if not any(isinstance(step, Inject | Restart | Administer) for step in body.steps):
+    violation = case.violation
+    about = _describe_violation(violation, manifest) if violation else [f"Runs the case {file.name}."]
+    round_file = _round_file(case, manifest)
+    fixture = "run_steps"
+    if isinstance(body, Rounds):
+        fixture = "run_rounds"
+        about += _describe_rounds(body)
+        statements = write_rounds(body, violation, str(round_file) if round_file else None)
+    elif isinstance(body, Schedule):
+        statements = write_schedule(body, violation)
+    else:
+        about.append(CHECKED)
+        if case.applications:
+            about.append(WITH_APPLICATIONS)
+        elif violation and not any(isinstance(step, Inject | Restart | Administer) for step in body.steps):
             about.append(NEEDS_NO_FAULT)
-        marker["skip_inconclusive"] = True
-        source = write_test(_statements(body, manifest), name=name, about=about, marker=marker, attempts=attempts)
-        return GeneratedTest(source, warnings)
-    if not isinstance(body, Rounds):
-        raise UserError(f"a schedule has no steps; copy {store.SMALLEST} into your tests as NAME.case.json")
+        statements = write_attempts(_statements(body, manifest), violation)
+    caveats, hint = _caveats(case, file if file.exists() else file.parent, manifest)
+    source = write_test(
+        statements,
+        name=f"against {violation.signature}" if violation else file.stem,
+        about=[*about, *warnings, *caveats],
+        marker=_marker(case, manifest) | {"workload": None if case.workload == OWN else case.workload},
+        fixture=fixture,
+    )
+    return GeneratedTest(source, (*warnings, *caveats), hint)
+
+
+def _describe_violation(violation: StoredViolation, manifest: Manifest | None) -> list[str]:
+    subject = f"On {manifest.began:%Y-%m-%d}, {system_of(manifest) or BUNDLED}" if manifest else "The case"
+    about = [f"{subject} was {violation.verdict}: {violation.reason or violation.signature}."]
+    if needed := violation.attempts_needed:
+        failed = f"{violation.reproduced} of {counted(violation.attempts, 'attempt')} failed"
+        about.append(f"With that bug, {failed}, so {needed} must pass.")
+    return about
+
+
+def _describe_rounds(body: Rounds) -> list[str]:
     names = dict.fromkeys(planned.name for planned in body.rounds)
     executed = [f"{name}: {ROUNDS[name].description}" if name in ROUNDS else name for name in names]
     modifiers = dict.fromkeys(planned.modifier for planned in body.rounds)
     executed += [f"{name}: {MODIFIERS[name].description}" for name in modifiers if name in MODIFIERS]
-    statements = write_rounds(body, violation, attempts, manifest.file and str(relative_path(Path(manifest.file))))
-    marker["workload"] = None if case.workload == OWN else case.workload
-    about = [found, RUNS_ROUNDS, *executed, rate, *warnings]
-    return GeneratedTest(write_test(statements, name=name, about=about, marker=marker, fixture="run_rounds"), warnings)
+    return [RUNS_ROUNDS, *executed]
 
 
-def _statements(body: Steps, manifest: Manifest) -> list[str]:
-    asserts = checking.name_of(linearizable) in manifest.checks
+def _round_file(case: Case, manifest: Manifest | None) -> Path | None:
+    if manifest and manifest.file:
+        return relative_path(Path(manifest.file))
+    has_own_rounds = isinstance(case.body, Rounds) and any(planned.name not in ROUNDS for planned in case.body.rounds)
+    return OWN_ROUNDS if has_own_rounds else None
+
+
+def _caveats(case: Case, source: Path, manifest: Manifest | None) -> tuple[list[str], str]:
+    """Return why the test alone cannot confirm a fix, and a hint with the command that helps, if there is one."""
+    system = SystemSpec.parse(case.system)
+    visibility = manifest.visibility if manifest else Visibility.TRACES
+    round_file = _round_file(case, manifest)
+    if case.violation is None:
+        return [NO_VIOLATION], ""
+    if not case.violation.reproduced:
+        if case.applications or isinstance(case.body, Schedule):  # `shrink` refuses both.
+            return [NO_RATE, COUNT_YOURSELF], ""
+        return [NO_RATE], shrink_line(source, system, visibility, round_file)
+    if case.found:
+        return [SHRUNK], f"to confirm a fix: {replay_command(source, 'live', system, visibility, round_file)}"
+    return [], ""
+
+
+def _statements(body: Steps, manifest: Manifest | None) -> list[str]:
+    asserts = manifest is not None and checking.name_of(linearizable) in manifest.checks
     return write_steps(list(map(_from_working_folder, body.steps)), len(body.names.nodes), asserts=asserts)
 
 
@@ -181,31 +223,21 @@ def _from_working_folder(step: Step) -> Step:
     return replace(step, folder=str(relative_path(Path(step.folder)))) if isinstance(step, Spawn) else step
 
 
-def _test_name(violation: CheckResult | None) -> str:
-    if violation is None:
-        return "recorded steps"
-    if violation.verdict is not Verdict.INVALID:
-        return f"no {violation.verdict}"
-    if violation.anomaly:
-        return f"no {violation.anomaly.name.lower()}"
-    if violation.check == linearizable.__name__:
-        return "history is linearizable"
-    return violation.rule or violation.check
-
-
-def _marker(case: Case, manifest: Manifest, settings: Settings) -> dict[str, object]:
+def _marker(case: Case, manifest: Manifest | None) -> dict[str, object]:
     """Return the arguments of `@pytest.mark.cluster` that recreate the run's cluster. None stands for the default."""
+    settings = case.settings
+    if manifest and manifest.kind is RunKind.UP and manifest.profile and not case.found:
+        settings = Settings().with_timeout_scale(manifest.timeout_scale).with_disk(settings.disk)
     # In `settings`, a timeout scale of 1 stands for the system's own, so the marker must have an explicit 1.
-    timeout_scale = 1 if manifest.timeout_scale == 1 else None
+    timeout_scale = 1 if (manifest or settings).timeout_scale == 1 else None
     return {
         "nodes": len(case.plan.members),
         "spare": len(case.plan.spares) or None,
-        "system": None if manifest.system == DEFAULT_SYSTEM else case.system.replace(f"{Path.cwd()}/", "./"),
+        "system": None if case.system == str(DEFAULT_SYSTEM) else case.system.replace(f"{Path.cwd()}/", "./"),
         "seeded_bug": case.seeded_bug,
         "seed": case.seed or None,  # It decides, for example, whether a power loss tears a write.
         "profile": next((name for name, timings in PROFILES.items() if timings == case.settings.node.timings), None),
         "timeout_scale": timeout_scale,
         "needs": ["full_disk"] if "full_disk" in case.body.needs else None,
         "settings": None if settings == Settings() else settings,
-        "precondition": case.violation and case.violation.precondition,
     }

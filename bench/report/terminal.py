@@ -319,7 +319,7 @@ def repeat_command(run: StoredRun) -> str:
     """Return the command that repeats the run, or "" if there is none."""
     manifest = run.manifest
     match manifest.kind:
-        case RunKind.TEST if manifest.command:
+        case RunKind.TEST | RunKind.CASE if manifest.command:
             # Quoted again, so that a forged manifest cannot add a second command.
             return shlex.join(["pytest", *shlex.split(manifest.command)[1:]])
         case RunKind.CHECKUP:
@@ -340,9 +340,10 @@ def replay_command_for(file: Path, manifest: Manifest) -> str:
     return replay_command(file, manifest.backend, manifest.system, manifest.visibility, _round_file(manifest))
 
 
-def shrink_command_for(file: Path, manifest: Manifest) -> str:
-    """Return the shell command that minimizes the failing case in `file`, on the system of the run in `manifest`."""
-    return command("shrink", file, *_case_options(manifest.system, manifest.visibility, _round_file(manifest)))
+def shrink_line(file: Path, system: SystemSpec, visibility: Visibility, round_file: Path | None) -> str:
+    """Return a hint with the command that measures how often the case in `file` fails."""
+    shrink = command("shrink", file, *_case_options(system, visibility, round_file))
+    return f"to confirm a fix later, run this before you change the code: {shrink}"
 
 
 def replay_command(
@@ -408,7 +409,9 @@ def interactive_result(run: StoredRun) -> list[str]:
     skipped_items = [found for found in stored.online if found.verdict is Verdict.SKIPPED]
     lines += results([*skipped_items, *worth_a_line])
     lines += _interactive_notes(run)
-    if (run.folder / CASE).exists():
+    if case := run.case():
+        if case.violation and not case.applications:
+            lines.append(shrink_line(run.folder / CASE, run.manifest.system, run.manifest.visibility, None))
         lines += ["to keep these steps as a test:", f"  {PROGRAM} show {run.id} --as-test > test_interactive.py"]
     return lines
 

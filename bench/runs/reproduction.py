@@ -17,6 +17,7 @@ from bench.core.coverage import Coverage, RoundResult
 from bench.core.verdict import Anomaly, CheckResult, Verdict, by_precedence, distinct_violations, signature
 from bench.core.violation import CONNECTED, ISOLATED, FailureSignature, Precondition, StoredViolation
 from bench.runs.checking import OUTCOME
+from bench.runs.outcomes import FAILED_WAIT
 from bench.runs.runner import Run
 from bench.runs.specs import LEFT_OUT
 from faults.phrases import counted
@@ -27,7 +28,11 @@ MAX_INCONCLUSIVE_ATTEMPTS = 4
 """A replay gives up after this many consecutive inconclusive attempts."""
 REPRODUCTION_ATTEMPTS = 10
 """The most attempts to make a case fail again, for shrinking it or for keeping its cluster."""
-NO_RATE = "its reproduction rate with these options is unknown; to measure it, run `shrink` on the buggy version"
+UNMEASURED_ATTEMPTS = 3
+"""The attempts for a case without a reproduction rate. They can show the bug, but not its fix."""
+NO_RATE = (
+    "a case that did not reproduce its bug with these options cannot confirm a fix; `shrink` it with the bug present"
+)
 
 T = TypeVar("T")
 
@@ -58,6 +63,8 @@ def retry(
 
 class ReplayOutcome(StrEnum):
     REPRODUCED = "reproduced"
+    FAILED = "failed"
+    """An attempt had another violation."""
     FIXED = "fixed"
     INCONCLUSIVE = "inconclusive"
 
@@ -193,14 +200,16 @@ class Reproduction:
 
     It is fixed after `needed` replays pass under the conditions that triggered it; by default, as many as its
     reproduction rate requires. Shrinking can swap one bug for another, so the unshrunk case must then pass once too.
-    Other failures whose signatures are in `ignored` do not affect the exit status.
+    Any other violation is a failure too, unless its signature is in `ignored`, or the case's search ignored it.
+
+    `replay`, a case file under pytest and a generated test all take their result from this class.
     """
 
     def __init__(self, case: Case, ignored: Collection[str] = (), needed: int | None = None) -> None:
         assert case.violation is not None
         self._case = case
         self._violation = replace(case.violation, ignored=(*case.violation.ignored, *ignored))
-        self._ignored = ignored
+        self._ignored = self._violation.ignored
         self._needed = needed or case.violation.attempts_needed
         self._original = Reproduction(case.original, ignored, needed=1) if case.original else None
         self._runs: list[Run] = []
@@ -210,15 +219,13 @@ class Reproduction:
         return run
 
     def run_attempts(self, run_once: Callable[[Case], Run], *, at_least: int = 1) -> Iterator[Run]:
-        """Replay the case with `run_once`, yielding each run, until it is reproduced, fixed or inconclusive.
+        """Replay the case with `run_once`, yielding each run, until the `outcome` is final.
 
         `at_least` is the minimum number of attempts that must pass.
         """
-        if self.failed:
-            return
         yield from retry(
             lambda: self.add(run_once(self._case)),
-            max(self._needed or 1, at_least),
+            max(self._needed or UNMEASURED_ATTEMPTS, at_least),
             until=lambda run: self.failed or run.verdict is Verdict.SKIPPED,
             inconclusive_reason=self._why_inconclusive if self._needed else None,
         )
@@ -234,22 +241,25 @@ class Reproduction:
         return self._runs + (self._original.runs if self._original else [])
 
     @property
-    def failed(self) -> list[Run]:
+    def _reproduced(self) -> list[Run]:
         own = [run for run in self._runs if find_in(run.results, self._violation)]
-        return own + (self._original.failed if self._original else [])
+        if self._original and self._original.outcome is ReplayOutcome.REPRODUCED:
+            return own + self._original.failed
+        return own
 
     @property
-    def others(self) -> Counter[str]:
-        """The counts of the failures other than the stored violation, by failure signature or "ERROR <check>"."""
-        names = Counter[str]()
-        for run in self.runs:
-            if run not in self.failed:
-                violations = [str(signature(result)) for result in distinct_violations(run.results, self._ignored)]
-                names.update(violations)
-                if set(violations) <= set(self._ignored):
-                    errors = (result for result in run.results if result.verdict is Verdict.ERROR)
-                    names.update({f"ERROR {result.check}" for result in errors})
-        return names
+    def failed(self) -> list[Run]:
+        """The runs that reproduced the violation, or else those with another one that is not ignored."""
+        return self._reproduced or [run for run in self.runs if self._violations_of(run)]
+
+    def _violations_of(self, run: Run) -> list[CheckResult]:
+        found = distinct_violations(run.results, self._ignored)
+        return [result for result in found if str(signature(result)) not in self._ignored]
+
+    @property
+    def errors(self) -> list[Run]:
+        """The runs with an ERROR. A wait that timed out is none: that attempt has only missed its precondition."""
+        return [run for run in self.runs if run.verdict is Verdict.ERROR and run.decisive.rule != FAILED_WAIT]
 
     def _why_inconclusive(self, run: Run) -> str:
         """Return why the run had no chance to reproduce the violation, or "" if it counts as an attempt.
@@ -272,55 +282,54 @@ class Reproduction:
     @property
     def _has_passed(self) -> bool:
         conclusive = sum(not self._why_inconclusive(run) for run in self._runs)
-        return not self.failed and self._needed is not None and conclusive >= self._needed
+        return not (self.failed or self.errors) and self._needed is not None and conclusive >= self._needed
 
     @property
     def outcome(self) -> ReplayOutcome:
         if self.failed:
-            return ReplayOutcome.REPRODUCED
+            return ReplayOutcome.REPRODUCED if self._reproduced else ReplayOutcome.FAILED
         if not self._has_passed:
             return ReplayOutcome.INCONCLUSIVE
         return self._original.outcome if self._original else ReplayOutcome.FIXED
 
     @property
     def exit_status(self) -> int:
-        """The exit status of `replay`: the verdict's if reproduced, 0 if cleanly fixed, else 125 (git bisect: skip)."""
-        if self.failed:
+        """The exit status of `replay`: that of any violation, 0 if fixed, or else 125 (git bisect: skip)."""
+        if self._reproduced:
             return Verdict(self._violation.verdict).exit_status
-        is_clean = self.outcome is ReplayOutcome.FIXED and self.others.keys() <= set(self._ignored)
-        return 0 if is_clean else SKIP
+        if self.failed:
+            return self._violations_of(self.failed[0])[0].verdict.exit_status
+        return 0 if self.outcome is ReplayOutcome.FIXED else SKIP
 
     def summary(self) -> str:
-        """Return a phrase such as "occurred in 2 of 5 attempts", with the reason if attempts were inconclusive."""
+        """Return a phrase such as "occurred in 2 of 5 attempts", without the attempts of the original case."""
         attempts = counted(len(self._runs), "attempt")
-        if reproduced := sum(run in self.failed for run in self._runs):
+        if reproduced := sum(run in self._reproduced for run in self._runs):
             return f"occurred in {reproduced} of {attempts}"
-        reasons = [reason for run in self._runs if (reason := self._why_inconclusive(run))]
-        met = f"{len(self._runs) - len(reasons)} of {attempts} met its precondition"
-        if self.failed:
-            return f"occurred only in the original case; in the shrunk case, {met}"
-        if reasons and not self._has_passed:
-            return f"did not reproduce, but {met}; last inconclusive attempt: {reasons[-1]}"
-        return f"did not reproduce, and {met}"
+        if reasons := [reason for run in self._runs if (reason := self._why_inconclusive(run))]:
+            return f"was not reproduced in {attempts}, of which {len(reasons)} proved nothing ({reasons[-1]})"
+        return f"was not reproduced in {attempts}"
 
     def lines(self) -> list[str]:
-        """Return the lines that `replay` prints: the outcome with its counts, and then any other failures."""
+        """Return the outcome with the measurements behind it, and then any other violations."""
         violation = self._violation
-        attempts = counted(len(self.runs), "attempt")
-        lines = [f"{self.outcome}: '{violation.signature}' {self.summary()}"]
+        before = f"{violation.reproduced} of {violation.attempts} failed" if violation.attempts else "it failed once"
+        lines = [f"{self.outcome}: '{violation.signature}' {self.summary()}; before, {before}"]
         if violation.precondition:
             lines.append(f"  precondition: {violation.precondition}")
-        if violation.attempts:
-            lines.append(
-                f"  when the case was saved, it reproduced in {violation.reproduced} of {violation.attempts} attempts"
-            )
         if self._original and self._original.runs:
             lines.append(f"  in the original case (before shrinking), it {self._original.summary()}")
+        elif self.errors:
+            lines.append(f"  an attempt had an ERROR: {self.errors[0].decisive.reason}")
         elif self.outcome is ReplayOutcome.INCONCLUSIVE and self._needed:
             lines.append(f"  to confirm a fix, {counted(self._needed, 'attempt')} must meet the precondition")
         elif self.outcome is ReplayOutcome.INCONCLUSIVE:
             lines.append(f"  {NO_RATE}")
-        for name, count in self.others.most_common():
-            label = "ignored" if name in self._ignored else "another failure"
-            lines.append(f"{label}, in {count} of {attempts}: {name}")
+        others = Counter[str]()
+        for run in self.runs:
+            if run not in self._reproduced:
+                others.update(str(signature(found)) for found in distinct_violations(run.results, self._ignored))
+        for name, count in others.most_common():
+            label = "ignored" if name in self._ignored else "another violation"
+            lines.append(f"{label}, in {count} of {counted(len(self.runs), 'attempt')}: {name}")
         return lines

@@ -493,7 +493,7 @@ class Session:
             checked = tuple(result for result in checked if result.at_s is None or result.at_s >= since_s)
         results = self._with_outcomes(checked, self._outcomes[self._checked_outcomes :], evidence)
         self._checked_outcomes = len(self._outcomes)
-        return Run(self.folder, results.all, evidence.end_s, None, missed=_unmet_precondition(self._spec, evidence))
+        return Run(self.folder, results.all, evidence.end_s, None)
 
     def failure_so_far(self) -> CheckResult | None:
         """Run the checks now. Return the first violation, or else the first test failure or error, or None."""
@@ -543,7 +543,7 @@ class Session:
             evidence = recording.evidence()
             results = self._check(evidence)
             coverage = _coverage(self._spec, results, evidence)
-            missed = _unmet_precondition(self._spec, evidence)
+            missed = why_unmet(self._spec.precondition, evidence) if self._spec.precondition else ""
         recording.finish(results, self._digest)
         self.results = results.all
         seconds = recording.manifest.seconds or 0.0
@@ -603,12 +603,6 @@ def _store_simulation(cluster: SimulatedCluster, recording: Recording) -> str:
     lines = event_listing.log(evidence, cluster.backend.simulator.log)
     recording.log.write_text("".join(f"{line}\n" for line in lines))
     return cluster.backend.simulator.run_digest.hexdigest()
-
-
-def _unmet_precondition(spec: RunSpec, evidence: Evidence) -> str:
-    if spec.precondition is None:
-        return ""
-    return why_unmet(spec.precondition, evidence)
 
 
 def _coverage(spec: RunSpec, results: CheckResults, evidence: Evidence) -> Coverage:

@@ -5,7 +5,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Literal, Protocol
+from typing import TYPE_CHECKING, Annotated, Literal, NamedTuple, Protocol
 
 import msgspec
 from msgspec import Meta
@@ -75,7 +75,6 @@ class Requirements:
     timeout_scale: TimeoutScale | None = None
     seed: int = 0
     seeded_bug: str | None = None
-    precondition: Precondition | None = None
 
     def __post_init__(self) -> None:
         convert_fields(self, "the cluster")
@@ -168,7 +167,7 @@ def spec_of(
     dropped = [checking.name_of(check) for check in TRACE_CHECKS if check not in spec.checks]
     skipped = tuple(CheckResult(name, Verdict.SKIPPED, str(definition.why_unsupported("traces"))) for name in dropped)
     spec = replace(spec, start="ready" if required.start else "deferred")
-    return replace(spec, needs=required.needs, skipped=skipped, precondition=required.precondition)
+    return replace(spec, needs=required.needs, skipped=skipped)
 
 
 def _new_spec(
@@ -206,6 +205,15 @@ class SearchHooks(Protocol):
     def round_runner(self, cluster: Cluster, workload: Workload, size: LoadSize) -> RoundRunner: ...
 
 
+class WrittenSteps(NamedTuple):
+    """The steps of a case as Python code, which is their form in a generated test."""
+
+    function: Test
+    needs: tuple[str, ...]
+    command: str | None
+    """The pytest call that repeats the run, since no case file can."""
+
+
 def prepare_case(
     case: Case,
     *,
@@ -215,14 +223,13 @@ def prepare_case(
     round_file: Path | None = None,
     search: SearchHooks | None = None,
     diagnose: bool = False,
-    precondition: Precondition | None = None,
+    written: WrittenSteps | None = None,
 ) -> tuple[RunSpec, Test]:
     """Return the specification of the case's run, and the function that runs the case.
 
     Faults that the cluster cannot inject are left out and reported as SKIPPED. If none remains, the run is UNKNOWN.
     Clients retry only if the system deduplicates writes. `round_file` has the user's own rounds, and `search` lets
-    `explore` pick the rounds to run. `precondition` lists the events that the run needs to be conclusive, unless the
-    case stores a violation. Raises UserError for an unknown round.
+    `explore` pick the rounds to run. `written` replaces the case's steps. Raises UserError for an unknown round.
     """
     known = known_rounds(round_file)
     system = SystemSpec.parse(case.system)
@@ -240,6 +247,7 @@ def prepare_case(
         kind=RunKind.CASE,
         name=name,
         file=file,
+        command=written.command if written else None,
         backend=backend,
         plan=case.plan,
         visibility=visibility,
@@ -247,7 +255,9 @@ def prepare_case(
     )
     spec = _new_spec(manifest, definition, [some_fault_hit], workload)
     spec = replace(spec, case=case, skipped=tuple(skipped), diagnose=diagnose)
-    spec = replace(spec, precondition=case.violation.precondition if case.violation else precondition)
+    spec = replace(spec, precondition=case.violation.precondition if case.violation else None)
+    if written:
+        return replace(spec, case=None, needs=written.needs), written.function
     match case.body:
         case Rounds() as body:
             has_data = not definition.why_unsupported("workload")

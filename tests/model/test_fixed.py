@@ -12,13 +12,14 @@ from msgspec.structs import replace
 from bench.core.case import Case, Settings
 from bench.core.operations import Access, Invoke
 from bench.core.steps import AwaitDeadline, Heal, Inject, Send, StartClients, Step, Steps, Wait
-from bench.runs.reproduction import SKIP, ReplayOutcome, Reproduction, stored_violation, with_rate
+from bench.runs.reproduction import SKIP, ReplayOutcome, Reproduction, stored_violation, with_rate, without_rate
 from bench.runs.runner import Run, run_case
 from faults.kinds import Cut, FailedFsync, Kill
 from tests.model.backend import LATENCY_S, ModelBackend, in_place_of_processes
 from tests.model.experiment import write_config
 from tests.model.strategies import LONG, sample
 from tests.model.system import Bug, Design, Shape
+from tests.unit.bench.pytest_plugin.sessions import PLUGIN
 from tests.unit.bench.searches import bench
 
 DESIGN = Design(Shape.FORWARDING, fields=frozenset({"leader"}))
@@ -112,3 +113,38 @@ def test_a_failed_run_that_passes_its_replay_is_inconclusive(
     with in_place_of_processes(partial(ModelBackend, DESIGN)):
         result = bench(tmp_path, f"replay '{failed.folder / file}' --system '{system}'")
     assert result.exit_code == SKIP, result.output
+
+
+@pytest.mark.parametrize(
+    ("bug", "is_measured", "status", "outcome"),
+    [
+        (Bug.STALE_READS, True, 1, "failed"),
+        (None, True, 0, "passed"),
+        (None, False, SKIP, "skipped"),
+        (Bug.NEEDS_EVERY_NODE, True, 3, "failed"),
+    ],
+    ids=["reproduced", "fixed", "never measured", "another violation"],
+)
+def test_replay_a_case_file_and_its_generated_test_agree(
+    bug: Bug | None,
+    is_measured: bool,
+    status: int,
+    outcome: str,
+    pytester: pytest.Pytester,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("bench.commands.common.cases.fetch_programs", lambda _: None)
+    monkeypatch.setattr("bench.pytest_plugin.runs.fetch", lambda *_: None)
+    folder = pytester.path
+    case = kept(Bug.STALE_READS, (*STEPS[Bug.STALE_READS], LOAD, AwaitDeadline()), folder)
+    case = case.with_timeout_scale(AS_FOUND.timeout_scale)
+    (folder / "found.case.json").write_bytes((case if is_measured else without_rate(case)).to_json())
+    pytester.makepyfile(test_finding=bench(folder, "show found.case.json --as-test").stdout)
+
+    with in_place_of_processes(partial(ModelBackend, DESIGN._replace(bug=bug))):
+        replayed = bench(folder, f"replay found.case.json --system '{case.system}'")
+        tested = pytester.runpytest("--disable-plugin-autoload", *PLUGIN, f"--cluster-system={case.system}")
+
+    assert replayed.exit_code == status, replayed.output
+    tested.assert_outcomes(**{outcome: 2})
+    tested.stderr.fnmatch_lines(["test_finding.py::*: attempt 1*"])

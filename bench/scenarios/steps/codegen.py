@@ -4,6 +4,7 @@ A stored run is untrusted input, so its strings appear in the source only as lit
 """
 
 import ast
+import json
 import math
 import re
 import textwrap
@@ -19,8 +20,9 @@ from bench.core import steps
 from bench.core.case import PlannedRound, Rounds, changed_fields
 from bench.core.history import as_declared
 from bench.core.operations import Request
+from bench.core.schedule import Schedule
 from bench.core.steps import NODE_FIELD, Step
-from bench.core.violation import StoredViolation
+from bench.core.violation import FailureSignature, StoredViolation
 from bench.core.workload import Rate
 from bench.scenarios.steps.calls import MethodCall, call_of
 from bench.workloads import request_types
@@ -44,37 +46,53 @@ def write_test(
     about: Sequence[str],
     marker: Mapping[str, object],
     fixture: str = "cluster",
-    attempts: int = 1,
 ) -> str:
     """Return the source of a pytest file with one test, `name`, whose body is `statements`.
 
-    `about` has the paragraphs of the test's docstring, and `marker` the arguments of ``pytest.mark.cluster``. Pytest
-    runs the test `attempts` times, each on a new cluster.
+    `about` has the paragraphs of the test's docstring, and `marker` the arguments of ``pytest.mark.cluster``.
     """
     body = "\n".join([_docstring(about), *statements])
     identifier = re.sub("[^a-z0-9]+", "_", name.lower()).strip("_")[:MAX_NAME_CHARS]
-    head = [f"@{_long_call('pytest.mark.cluster', WIDTH - 1, **marker)}"]
-    if attempts > 1:
-        head.append(f'@pytest.mark.parametrize("attempt", range({attempts}))')
-        fixture += ", attempt"
-    test = "\n".join([*head, f"def test_{identifier}({fixture}):", textwrap.indent(body, INDENT), ""])
+    decorator = f"@{_long_call('pytest.mark.cluster', WIDTH - 1, **marker)}"
+    test = "\n".join([decorator, f"def test_{identifier}({fixture}):", textwrap.indent(body, INDENT), ""])
     imported = sorted(_names_in(test, ast.Load).intersection(api.__all__) - _names_in(test, ast.Store))
     imports = f"\nfrom raft_bench.api import {', '.join(imported)}\n" if imported else ""
     return f"import pytest\n{imports}\n\n{test}"
 
 
-def write_rounds(body: Rounds, violation: StoredViolation, attempts: int, file: str | None) -> list[str]:
+def write_rounds(body: Rounds, violation: StoredViolation | None, file: str | None) -> list[str]:
     """Return the source of a `run_rounds` call that replays the rounds in `body` to reproduce `violation`.
 
     `file` is the path of the user-defined rounds, if there are any.
     """
     rounds = [_call("PlannedRound", planned.name, **_choices(planned)) for planned in body.rounds]
-    options = {"repeat": body.repeat, "attempts": attempts, "left_out": body.left_out or None, "file": file}
-    if violation.round not in ("", body.rounds[-1].name):
-        options["decisive"] = violation.round
-    if not violation.needs_precondition:
-        options["needs_precondition"] = False
-    return [_long_call("run_rounds", WIDTH - len(INDENT), *rounds, **changed_fields(body.load), **options)]
+    options = {"repeat": body.repeat, "left_out": body.left_out or None, "file": file}
+    return _fixture_call("run_rounds", violation, *rounds, **changed_fields(body.load), **options)
+
+
+def write_attempts(statements: Sequence[str], violation: StoredViolation | None) -> list[str]:
+    """Return the source of a function with these statements, and of the `run_steps` call that repeats it."""
+    body = textwrap.indent("\n".join(statements or ["pass"]), INDENT)
+    return ["", "def steps(cluster):", body, "", *_fixture_call("run_steps", violation, _Code("steps"))]
+
+
+def write_schedule(schedule: Schedule, violation: StoredViolation | None) -> list[str]:
+    """Return the source of a `run_steps` call that runs the schedule."""
+    fields = json.loads(msgspec.json.encode(schedule))
+    faults = [f"{INDENT}{_literal(fault)}," for fault in fields.get("faults", ())]
+    assignments = ["faults = [", *faults, "]", f"schedule = {_literal(fields | {'faults': _Code('faults')})}"]
+    return [*assignments, *_fixture_call("run_steps", violation, _Code("schedule"))]
+
+
+def _fixture_call(
+    fixture: str, violation: StoredViolation | None, /, *arguments: object, **keywords: object
+) -> list[str]:
+    lines = []
+    if violation:
+        fields = changed_fields(violation) | {"reason": None}  # The docstring has it.
+        lines.append(f"violation = {_long_call('StoredViolation', 0, **fields)}")
+        keywords["violation"] = _Code("violation")
+    return [*lines, _long_call(fixture, WIDTH - len(INDENT), *arguments, **keywords)]
 
 
 def _choices(planned: PlannedRound) -> dict[str, object]:
@@ -299,6 +317,8 @@ def _literal(value: object) -> str:
             return quoted if '"' in value else f'"{quoted[1:-1]}"'
         case float() if value.is_integer():
             return str(int(value))
+        case FailureSignature():
+            return _call("FailureSignature", **{name: field for name, field in value._asdict().items() if field})
         case tuple() | list():
             return f"[{', '.join(map(_literal, value))}]"
         case dict():

@@ -80,7 +80,7 @@ def run_shell_command(terminal: Terminal, command: str) -> str:
     return process.stdout()
 
 
-@pytest.mark.timeout(300)
+@pytest.mark.timeout(600)
 def test_the_tutorial_finds_keeps_and_fixes_its_bug(terminal: Terminal) -> None:
     page = PAGES["docs/tutorials/first-bug.md"].replace("raft-bench ", "python -m bench ")
     shutil.copytree(ROOT / "docs/tutorials/quorumdb", terminal.folder, dirs_exist_ok=True)

@@ -24,6 +24,8 @@ from tests.marks import needs_program
 if TYPE_CHECKING:
     from selenium.webdriver import Chrome
 
+NOT_REPRODUCED = "1 skipped"
+"""The result of a failure's test on a correct system, unless `shrink` has measured how often it fails."""
 SIMULATED = "--cluster-backend=simulated"
 """For the generated tests of the bundled node. Those of etcd and Redis run on real processes."""
 
@@ -55,8 +57,8 @@ def test_a_stale_read_is_checked_stored_exported_replayed_and_kept(terminal: Ter
     assert "cluster.network.isolate(old_leader)" in (terminal.folder / "bug/ISSUE.md").read_text()
     assert "bench replay case.json --system etcd@reads=serializable" in (terminal.folder / "bug/replay.sh").read_text()
     assert ": stale read: " in bench(terminal, "replay last", 1)
-    assert "assert '10' == '12'" in run_generated_test(terminal)
-    assert "1 passed" in run_generated_test(terminal, "--cluster-system=etcd")
+    assert "stale read: " in run_generated_test(terminal)
+    assert NOT_REPRODUCED in run_generated_test(terminal, "--cluster-system=etcd")
 
 
 @pytest.mark.usefixtures("interceptor")
@@ -70,8 +72,8 @@ def test_a_split_brain_of_the_bundled_node_is_seen_and_kept(terminal: Terminal) 
     assert bench(terminal, f"get price --node {old} --consistency leader") == "10"
 
     assert "two leaders at once" in bench(terminal, "down")
-    assert "assert '10' == '12'" in run_generated_test(terminal, SIMULATED)
-    assert "1 passed" in run_generated_test(terminal, SIMULATED, "--cluster-seeded-bug=none")
+    assert "1 failed" in run_generated_test(terminal, SIMULATED)
+    assert NOT_REPRODUCED in run_generated_test(terminal, SIMULATED, "--cluster-seeded-bug=none")
 
 
 @needs_program("etcd")
@@ -87,7 +89,7 @@ def test_a_stale_read_that_needs_latency_is_kept(terminal: Terminal) -> None:
 
     assert ": stale read: " in bench(terminal, "down")
     assert "1 failed" in run_generated_test(terminal)
-    assert "1 passed" in run_generated_test(terminal, "--cluster-system=etcd")
+    assert NOT_REPRODUCED in run_generated_test(terminal, "--cluster-system=etcd")
 
 
 @pytest.mark.usefixtures("interceptor")
@@ -142,7 +144,7 @@ def test_a_seeded_bug_shows_on_the_live_page_and_its_clicks_are_kept(
     browser.get("about:blank")
     assert "INVALID" in bench(terminal, "down")
     assert "1 failed" in run_generated_test(terminal, SIMULATED)
-    assert "1 passed" in run_generated_test(terminal, SIMULATED, "--cluster-seeded-bug=none")
+    assert NOT_REPRODUCED in run_generated_test(terminal, SIMULATED, "--cluster-seeded-bug=none")
 
 
 @needs_program("curl")

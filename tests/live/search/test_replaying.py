@@ -143,7 +143,7 @@ def test_lost_writes_in_toy_database_are_found_shrunk_replayed_and_kept_as_a_tes
     replay = bench(*line.split())
     output = final_output(replay)
     assert replay.returncode == 1, output
-    assert "reproduced: " in output
+    assert re.search("(?m)^(reproduced|failed): ", output)
 
     (command,) = re.findall("as a test: python -m bench (.*) >", found)
     source, _, _ = final_output(bench(*command.split())).partition("bench: warning: ")

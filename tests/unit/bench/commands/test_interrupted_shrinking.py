@@ -36,7 +36,7 @@ def test_ctrl_c_ends_shrinking_with_the_smallest_case_so_far(tmp_path: Path, mon
     assert saved_rounds() == 1
     assert "failed again" not in result.output
     assert "--as-test" in result.output
-    assert "to confirm a fix: " in bench(tmp_path, "show last --as-test").stderr
+    assert "before you change the code: " in bench(tmp_path, "show last --as-test").stderr
 
 
 def test_without_time_to_shrink_the_test_has_the_rounds_as_found(
@@ -52,5 +52,5 @@ def test_without_time_to_shrink_the_test_has_the_rounds_as_found(
     for source in ("last", *tmp_path.rglob("smallest.json")):
         shown = bench(tmp_path, f"show {source} --as-test")
         assert shown.stdout.count("PlannedRound(") == 2
-        assert "seen once" in shown.stdout
+        assert "No replay has reproduced" in shown.stdout
         assert "bench shrink " in shown.stderr

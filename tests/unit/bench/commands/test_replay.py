@@ -86,3 +86,10 @@ def test_bad_input_is_refused_in_one_line(arguments: str, message: str, tmp_path
     assert result.exit_code == 2
     assert len(result.output.splitlines()) == 1
     assert message in result.output
+
+
+def test_a_schedule_becomes_a_test(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bench.pytest_plugin.runs.fetch", lambda *_: None)
+    pytester.makepyfile(bench("show", write_case(CASE, pytester.path), "--as-test").stdout)
+    result = pytester.runpytest("--disable-plugin-autoload", "-p", "bench.pytest_plugin")
+    result.stdout.fnmatch_lines(["INVALID *", "*1 failed*"])

@@ -223,9 +223,9 @@ def test_the_test_of_a_finding_has_its_seed_and_the_attempts_that_its_rate_needs
         (recording.folder / store.CASE).write_bytes(case.to_json())
         test = bench("show", "last", "--as-test").output
     assert "seed=7," in test
-    assert "skip_inconclusive=True" in test
+    assert "3 of 6 attempts failed, so 6 must pass" in test
     assert "The bug needs no fault" in test
-    assert "range(6))\ndef test_against_no_writes(cluster, attempt):" in test
+    assert "def test_against_no_writes(run_steps):" in test
 
 
 def test_check_uses_partial_evidence_of_aborted_run(runs: Path) -> None:

@@ -26,7 +26,6 @@ from tests.unit.bench.pytest_plugin.sessions import run
             "skipped",
             "inconclusive: undecided",
         ),
-        ("cluster(precondition=Precondition(requests='read'))", "cluster.put('a', '1')", "skipped", "inconclusive"),
         ("cluster(needs=['magic'])", "pass", "errors", "unknown capability magic"),
         ("cluster(checks=[CLIENTS])", "pass", "errors", "each item to be a function"),
         ("cluster(checks=[lambda _: 1 / 0])", "pass", "failed", "ZeroDivisionError"),
@@ -126,8 +125,7 @@ def test_a_wrong_marker_is_an_error_of_one_line(pytester: pytest.Pytester, argum
     [
         ("", "", "run_rounds needs a round*"),
         ("", "PlannedRound('magic')", "*round*magic*"),
-        ("", "PlannedRound('power_loss'), attempts=0", "*attempts*"),
-        ("", "PlannedRound('power_loss'), decisive='magic'", "*round*magic*"),
+        ("", "PlannedRound('power_loss'), violation='magic'", "*violation*magic*"),
         ("spare=1", "PlannedRound('power_loss')", "run_rounds does not support the marker's spare*"),
     ],
 )

@@ -347,7 +347,7 @@ def test_a_case_that_never_meets_its_precondition_is_skipped(
     )
     result = pytester.runpytest(*PLUGIN, *options)
     result.assert_outcomes(skipped=1)
-    result.stdout.fnmatch_lines(["SKIPPED *inconclusive: 'crash' did not reproduce*"])
+    result.stdout.fnmatch_lines(["SKIPPED *inconclusive: 'crash' was not reproduced*"])
 
 
 def test_rounds_are_run_by_name_and_prove_nothing_unless_they_complete(
@@ -362,17 +362,13 @@ del pytestmark
 def test_correct(run_rounds, name):
     run_rounds(PlannedRound(name), writers=3, file="rounds.py")
 
-from bench.api import Precondition
-
-@pytest.mark.cluster(seeded_bug="ack_on_append", precondition=Precondition())
+@pytest.mark.cluster(seeded_bug="ack_on_append")
 def test_bug(run_rounds):
     run_rounds(PlannedRound({FAILING!r}))
 """
     result = run(pytester, tests, "-rsf")
     result.assert_outcomes(passed=1, skipped=1, failed=1)
     result.stdout.fnmatch_lines(["SKIPPED * inconclusive: *two nodes lead", "FAILED *::test_bug - *"])
-    (verdict,) = pytester.path.rglob("test_bug/*/verdict.json")
-    assert "stopped at its violation" in verdict.read_text()
 
 
 def test_a_failed_assertion_is_listed_below_a_worse_violation(pytester: pytest.Pytester) -> None:

@@ -62,5 +62,5 @@ def test_a_generated_test_has_the_settings_of_its_case(pytester: pytest.Pytester
     violation = StoredViolation(verdict="CRASH", signature=FailureSignature("crash"), reproduced=6, attempts=6)
     case = Case(seed=7, settings=settings, violation=violation, body=Rounds(rounds=(PlannedRound(ROUND),)))
     found = run_case(case, runs=pytester.path / "found", backend="simulated")
-    (manifest,) = manifests_of(pytester, as_test(found.stored).source)
+    (manifest,) = manifests_of(pytester, as_test(found.stored, found.folder / store.CASE).source)
     assert manifest.plan == case.plan

@@ -14,6 +14,7 @@ from bench.core.timeline import RoundEnded
 from bench.core.verdict import CheckResult, Verdict, distinct_violations
 from bench.core.violation import FailureSignature, Precondition, StoredViolation
 from bench.runs import case_file
+from bench.runs.outcomes import FAILED_WAIT
 from bench.runs.reproduction import SKIP, ReplayOutcome, Reproduction, stored_violation, with_rate, with_repeat
 from bench.runs.runner import Run
 from bench.runs.specs import LEFT_OUT
@@ -62,7 +63,7 @@ def test_a_rarer_violation_needs_more_attempts(shown: int, attempts: int, needed
         ([run(is_seen=False), *[run()] * 9], ReplayOutcome.FIXED, 3, 0),
         ([*[run(is_seen=False)] * 3, run()] * 9, ReplayOutcome.FIXED, 8, 0),
         ([run(is_seen=False)] * 9, ReplayOutcome.INCONCLUSIVE, 4, SKIP),
-        ([run(STUCK_EARLIER, missed="it timed out")] * 9, ReplayOutcome.INCONCLUSIVE, 4, SKIP),
+        ([run(STUCK_EARLIER, missed="it timed out")] * 9, ReplayOutcome.FAILED, 1, 3),
         ([run(CheckResult("final reads", Verdict.UNKNOWN, ""))] * 9, ReplayOutcome.INCONCLUSIVE, 4, SKIP),
         (
             [run(CheckResult("without pause", Verdict.SKIPPED, "", rule=LEFT_OUT))] * 9,
@@ -70,10 +71,10 @@ def test_a_rarer_violation_needs_more_attempts(shown: int, attempts: int, needed
             4,
             SKIP,
         ),
-        ([run(CheckResult("faults_hit", Verdict.ERROR, "")), *[run()] * 9], ReplayOutcome.FIXED, 3, SKIP),
-        ([run(LOST)] * 9, ReplayOutcome.INCONCLUSIVE, 4, SKIP),
-        ([run(STUCK_EARLIER)] * 9, ReplayOutcome.INCONCLUSIVE, 4, SKIP),
-        ([run(CRASHED)] * 9, ReplayOutcome.INCONCLUSIVE, 4, SKIP),
+        ([run(CheckResult("faults_hit", Verdict.ERROR, "")), *[run()] * 9], ReplayOutcome.INCONCLUSIVE, 3, SKIP),
+        ([run(CheckResult("outcome", Verdict.ERROR, "", rule=FAILED_WAIT)), *[run()] * 9], ReplayOutcome.FIXED, 3, 0),
+        ([run(), run(LOST), run()], ReplayOutcome.FAILED, 2, 1),
+        ([run(CRASHED)] * 9, ReplayOutcome.FAILED, 1, 3),
     ],
 )
 def test_it_is_fixed_only_after_enough_attempts_that_met_its_precondition(
@@ -89,6 +90,7 @@ def test_it_is_fixed_only_after_enough_attempts_that_met_its_precondition(
     ("original", "answer"),
     [
         (run(), ReplayOutcome.FIXED),
+        (run(CRASHED), ReplayOutcome.FAILED),
         (run(STUCK), ReplayOutcome.REPRODUCED),
         (run(is_seen=False), ReplayOutcome.INCONCLUSIVE),
     ],
@@ -118,13 +120,16 @@ def test_a_case_without_a_precondition_gets_one_with_its_own_deadline(tmp_path: 
 def test_the_next_bug_is_reported_apart() -> None:
     assert replayed([run(STUCK_EARLIER, missed="it timed out")] * 9).lines() == [
         (
-            "inconclusive: 'no writes after pause' did not reproduce, but 0 of 4 attempts met its precondition; "
-            "last inconclusive attempt: another violation may have hidden it (no writes after cut)"
+            "failed: 'no writes after pause' was not reproduced in 1 attempt, of which 1 proved nothing "
+            "(another violation may have hidden it (no writes after cut)); before, 6 of 6 failed"
         ),
-        "  when the case was saved, it reproduced in 6 of 6 attempts",
-        "  to confirm a fix, 2 attempts must meet the precondition",
-        "another failure, in 4 of 4 attempts: no writes after cut",
+        "another violation, in 1 of 1 attempt: no writes after cut",
     ]
+
+
+def test_a_fix_comes_with_both_measurements() -> None:
+    (line,) = replayed([run()] * 9).lines()
+    assert line == "fixed: 'no writes after pause' was not reproduced in 2 attempts; before, 6 of 6 failed"
 
 
 def test_a_violation_that_is_ignored_is_counted_but_does_not_change_the_status() -> None:
@@ -142,7 +147,7 @@ def test_a_symptom_that_another_proof_explains_is_no_repeat() -> None:
     symptom = replace(LOST, is_secondary=True)
     cause = replace(LOST, signature=FailureSignature("replicas differ"))
     assert replayed([run(symptom)], KEPT_LOSS).outcome is ReplayOutcome.REPRODUCED
-    assert replayed([run(symptom, cause)] * 9, KEPT_LOSS).outcome is ReplayOutcome.INCONCLUSIVE
+    assert replayed([run(symptom, cause)] * 9, KEPT_LOSS).outcome is ReplayOutcome.FAILED
 
 
 def test_without_a_rate_nothing_is_called_fixed() -> None:
