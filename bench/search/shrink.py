@@ -21,10 +21,11 @@ from bench.core.steps import Step, Steps
 from bench.core.timeline import Overloaded
 from bench.core.verdict import Verdict
 from bench.runs.checking import OUTCOME
-from bench.runs.outcomes import STOPPED
+from bench.runs.outcomes import FAILED_WAIT, STOPPED
+from bench.scenarios.steps.calls import RETRIED
 from bench.scenarios.steps.from_rounds import candidate_steps
 from bench.search.case_result import CaseResult
-from faults.kinds import Stop
+from faults.kinds import Cut, FailedFsync, FullDisk, Pause, Stop
 
 ROUNDS_PER_ATTEMPT = 6
 """A smaller case must fail within about this many rounds."""
@@ -121,9 +122,13 @@ def _with_enough_rounds(failed: CaseResult) -> CaseResult:
 def _is_sound(repeat: CaseResult, found: CaseResult) -> bool:
     """Return whether shrinking can trust `repeat`, a smaller case's failure: no timeout or overload explains it.
 
-    Accept an INVALID run only if none of its waits timed out. Accept a crash or an outage only if the machine was
-    not overloaded. Tolerate an overload or a round's timeout that the original failure, `found`, also had.
+    Accept a run only if none of its waits timed out. Accept a crash or an outage only if the machine was not
+    overloaded. Tolerate an overload or a round's timeout that the original failure, `found`, also had.
     """
+    if any(result.rule == FAILED_WAIT for result in repeat.finished_run.results):
+        return False
+    if _left_out(repeat.case) > _left_out(found.case) and all(ended.missed for ended in repeat.coverage.rounds):
+        return False  # The round may wait for the effect of a fault that it no longer injects.
     if repeat.result.verdict is not Verdict.INVALID:
         return not _was_overloaded(repeat) or _was_overloaded(found)
     if isinstance(repeat.case.body, Rounds):
@@ -134,6 +139,10 @@ def _is_sound(repeat: CaseResult, found: CaseResult) -> bool:
         )
     outcomes = (result for result in repeat.finished_run.results if result.check == OUTCOME)
     return all(outcome.verdict is Verdict.VALID or outcome.rule == STOPPED for outcome in outcomes)
+
+
+def _left_out(case: Case) -> set[str]:
+    return set(case.body.left_out) if isinstance(case.body, Rounds) else set()
 
 
 def _was_overloaded(failed: CaseResult) -> bool:
@@ -243,15 +252,45 @@ def _fewer_steps(all_steps: Sequence[Step], verdict: Verdict) -> Iterator[tuple[
     """Yield reduced step lists: prefixes, lists without a fault or command, and lists with a long wait halved."""
     if len(all_steps) > MANY_STEPS:  # The recovery phase may detect the damage from a prefix alone.
         yield from (_tidied(all_steps[: len(all_steps) // parts]) for parts in (4, 2))
+    needed = [step for position, step in enumerate(all_steps) if _is_needed(step, all_steps[position + 1 :])]
     kinds = dict.fromkeys(type(step.fault) for step in all_steps if isinstance(step, steps.Inject))
     for kind in kinds:
-        yield _tidied(step for step in all_steps if not (isinstance(step, steps.Inject) and type(step.fault) is kind))
+        of_kind = [step for step in all_steps if isinstance(step, steps.Inject) and type(step.fault) is kind]
+        if not any(step in needed for step in of_kind):
+            yield _tidied(step for step in all_steps if step not in of_kind)
     for position, step in enumerate(all_steps):
         before, after = all_steps[:position], all_steps[position + 1 :]
-        if isinstance(step, steps.Inject | steps.Send | steps.Administer | steps.Heal):
+        if isinstance(step, steps.Inject | steps.Send | steps.Administer | steps.Heal) and not _is_needed(step, after):
             yield _tidied((*before, *after))
         elif isinstance(step, steps.Wait) and step.seconds >= LONG_WAIT_S and verdict is not Verdict.OUTAGE:
             yield (*before, steps.Wait(round(step.seconds / 2, 1), writes=math.ceil(step.writes / 2)), *after)
+
+
+def _is_needed(step: Step, later: Sequence[Step]) -> bool:
+    """Return whether a correct system might fail one of the `later` steps without this one.
+
+    An attempt cannot show that, because it stops at the violation, and never reaches the remaining steps.
+    """
+    match step:
+        case steps.Inject(fault=Cut() | Pause() | Stop() | FailedFsync() | FullDisk()):
+            return any(map(_awaits_failover, later))
+        case steps.Heal():
+            return not all(map(_always_succeeds, later))
+        case steps.Administer(request=request, was_served=True) if request.function in RETRIED:
+            return not all(map(_always_succeeds, later))
+    return False
+
+
+def _awaits_failover(step: Step) -> bool:
+    if isinstance(step, steps.AwaitLeader):
+        return step.other_than is not None and step.for_s is None
+    return isinstance(step, steps.AwaitStepDown)
+
+
+def _always_succeeds(step: Step) -> bool:
+    if isinstance(step, steps.Send):
+        return step.how != "until a leader serves it"
+    return isinstance(step, steps.Wait | steps.AwaitDeadline | steps.Heal | steps.StopClients)
 
 
 def _tidied(remaining: Iterable[Step]) -> tuple[Step, ...]:
@@ -265,7 +304,7 @@ def _tidied(remaining: Iterable[Step]) -> tuple[Step, ...]:
                 continue
             case steps.Restart(wipe=False, older=False, without="") if not has_stop:
                 continue
-            case steps.AwaitLeader(other_than=str(), for_s=None) | steps.AwaitStepDown() if not faults:
+            case _ if _awaits_failover(step) and not faults:
                 return ()
             case steps.Wait(seconds) if kept and isinstance(kept[-1], steps.Wait):
                 kept[-1] = steps.Wait(round(kept[-1].seconds + seconds, 1), writes=kept[-1].writes + step.writes)

@@ -133,6 +133,29 @@ def test_steps_lose_a_fault_with_its_heal_and_keep_a_wait_as_long_as_it_is_neede
     assert smallest.case.body.entries == (steps.Wait(2), pause, steps.Wait(16))
 
 
+@pytest.mark.parametrize(
+    "rest",
+    [
+        (steps.Heal(), steps.AwaitConvergence()),
+        (steps.Heal(), steps.AwaitCatchUp("n1")),
+        (steps.Inject(Pause("n2")), steps.AwaitLeader("leader", other_than="n2")),
+    ],
+)
+def test_a_step_stays_if_a_correct_system_needs_it_for_a_later_wait(
+    rest: tuple[steps.Step, ...], shrink: Shrink
+) -> None:
+    found = (steps.Inject(Pause("n1")), *rest)
+    smallest = shrink(Case(body=Steps(steps=found)), lambda case: found[0] in case.body.entries)
+    assert smallest.case.body.entries == found
+
+
+def test_the_first_attempt_is_the_failing_round_alone(tmp_path: Path) -> None:
+    runner = scripted(lambda _: True, tmp_path)
+    failed = CaseResult(CASE, replace(LOST_WRITE, at_s=3.5), run=runner.record(CASE))
+    first, *_ = shrink_case(failed, runner.run_all)
+    assert first.case.body.entries == (PLANNED[3],)
+
+
 def test_a_case_that_does_not_recur_as_found_is_run_more_often(tmp_path: Path) -> None:
     case = Case(body=Rounds(rounds=PLANNED[:1]))
     runner = scripted(lambda case: rounds_of(case).repeat > 1, tmp_path)
