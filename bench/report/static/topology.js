@@ -24,7 +24,7 @@ export function drawTopology(element) {
   const LEGEND = { up: "up", severed: "cut", "one-way": "only this way", slow: "slow", impaired: "other" };
   const MAX_LABELLED_ENDPOINTS = 3; // With more, lines cross and labels would overlap. The tooltips have them.
   const MAX_SPARSE_ENDPOINTS = 5;
-  const MAX_RADIUS = 36;
+  const MAX_RADIUS = 44;
   const MIN_CAPTION_RADIUS = 26;
   const MAX_STRETCH = 1.5;
   const HALF_WAVE = 6;

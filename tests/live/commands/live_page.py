@@ -13,7 +13,9 @@ if TYPE_CHECKING:
 
 
 def link(source: str, target: str) -> str:
-    return f'#lines [data-from="{source}"][data-to="{target}"]'
+    """Return the selector of the line between two nodes, which stands for both directions."""
+    first, second = sorted((source, target))
+    return f'#map [data-from="{first}"][data-to="{second}"]'
 
 
 class Page:
@@ -38,8 +40,8 @@ class Page:
         Select(self.find(selector)).select_by_visible_text(text)
 
     def cut(self, source: str, target: str) -> bool:
-        """Return whether the map shows the link as faulty."""
-        return self.find(link(source, target)).get_attribute("class") == "faulty"
+        """Return whether the map shows the link as cut in both directions."""
+        return self.find(f"{link(source, target)} g").get_attribute("class") == "severed"
 
     def until(self, condition: Callable[[], object], what: str) -> None:
         from selenium.common.exceptions import StaleElementReferenceException

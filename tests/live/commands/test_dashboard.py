@@ -10,7 +10,7 @@ import pytest
 
 pytest.importorskip("selenium", reason="No module named selenium; run: pip install -r requirements-dev.txt")
 
-from selenium.webdriver import ActionChains, Chrome
+from selenium.webdriver import Chrome
 from selenium.webdriver.common.by import By
 from selenium.webdriver.remote.webelement import WebElement
 from selenium.webdriver.support.select import Select
@@ -66,6 +66,7 @@ def test_click_cuts_and_heals_a_link(up: Terminal, page: Page) -> None:
 
 
 def test_link_table_works_by_keyboard(page: Page) -> None:
+    page.find("#more").send_keys("\n")
     Select(page.find("#fault")).select_by_value("refuse")
     page.find("#one-way").send_keys(" ")
     cell = page.find('#matrix [data-from="n2"][data-to="n3"]')
@@ -79,18 +80,20 @@ def test_link_table_works_by_keyboard(page: Page) -> None:
     page.until(lambda: cell.text == "·", "all links are healed")
 
 
-def test_dragging_a_node_isolates_and_rejoins_it(page: Page) -> None:
-    chain = ActionChains(page.browser, duration=50)
-    chain.drag_and_drop_by_offset(page.find('#dots [data-node="n3"]'), -200, 40).perform()
-    page.until(lambda: status()["groups"] == [["n1", "n2"], ["n3"]], "n3 is alone")
-    page.until(lambda: page.cut("n3", "n1"), "the page shows it")
-    chain.drag_and_drop(page.find('#dots [data-node="n3"]'), page.find('#dots [data-node="n2"]')).perform()
+def test_one_button_isolates_and_rejoins_a_node(page: Page) -> None:
+    button = page.find('#nodes [data-node="n3"] .isolate')
+    button.click()
+    page.until(lambda: button.text == "rejoin", "the page shows that n3 is alone")
+    assert status()["groups"] == [["n1", "n2"], ["n3"]]
+    button.click()
     page.until(lambda: status()["links"] == NONE, "all links are healed")
 
 
 def test_split_form_partitions_and_log_filters_by_source(page: Page) -> None:
+    page.find("#more").click()
     page.find("#partition input").send_keys("n1,n2 n3\n")
     page.until(lambda: status()["groups"] == [["n1", "n2"], ["n3"]], "n3 is alone")
+    page.find("#more").click()
     Select(page.find("#source")).select_by_visible_text("links")
     page.until(lambda: "n1<->n3, n2<->n3 were cut" in page.find("#log").text, "the log shows the cut")
     assert {entry.get_attribute("data-source") for entry in shown(page, "#log li")} == {"links"}

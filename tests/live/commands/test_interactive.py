@@ -136,9 +136,9 @@ def test_a_seeded_bug_shows_on_the_live_page_and_its_clicks_are_kept(
     page.choose("#workload select", "keys")
     page.find("#workload button").click()
     page.until(lambda: "3 clients running" in page.find("#rate").text, "the clients run")
-    assert not page.find("#violation").is_displayed()
+    assert page.find("#violation").text == ""
 
-    page.find("#partition input").send_keys(f"{old} {','.join({'n1', 'n2', 'n3'} - {old})}\n")
+    page.find(f'#nodes [data-node="{old}"] .isolate').click()
     page.until(lambda: page.find("#violation").text.startswith("INVALID"), "the page shows the violation")
 
     browser.get("about:blank")

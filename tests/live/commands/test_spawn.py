@@ -171,9 +171,10 @@ def test_further_client_ports_have_addresses_and_cuts(terminal: Terminal) -> Non
 def test_the_live_page_shows_and_controls_an_application(terminal: Terminal, browser: Chrome) -> None:
     terminal.up()
     page = Page(browser, find("default").page())
-    assert not page.find("#applications").is_displayed()
+    assert page.find("#applications").text == ""
     spawn_poller(terminal)
     page.until(lambda: "alice running" in page.find("#applications").text, "the page shows alice")
+    page.find("#more").click()
     page.find("#one-way").click()
     page.find('#matrix [data-from="n1"][data-to="alice"]').click()
     page.find('#matrix [data-from="n2"][data-to="client"]').click()

@@ -2,12 +2,28 @@
 // Controls send the same commands as `python -m bench`.
 
 import { draw } from "/report/chart.js";
+import { drawTopology } from "/report/topology.js";
 
 let token = location.hash.slice(1);
 const POLL_MS = 250, PICTURE_MS = 1000, CHECK_MS = 1000, MAX_ATTEMPTS = 5, MAX_LOG_ENTRIES = 300;
 const $ = (selector, inside = document) => inside.querySelector(selector);
 const create = (name, properties) => Object.assign(document.createElement(name), properties);
-const showMessage = (text) => { $("#message").textContent = text; };
+const showMessage = (text) => write($("#message"), text);
+
+/** Set an element's text. Setting the same text again would clear the user's selection. */
+function write(element, text) {
+  if (element.textContent !== text) element.textContent = text;
+}
+
+/** Set the text of an element that may cut it off. The tooltip has the whole text. */
+function writeLine(element, text) {
+  write(element, text);
+  element.title = text;
+}
+
+function writeList(list, texts) {
+  if (list.textContent !== texts.join("")) list.replaceChildren(...texts.map((textContent) => create("li", { textContent })));
+}
 
 // Control API
 
@@ -34,8 +50,11 @@ async function command(name, args = {}) {
 let cluster = null, last = 0;
 const names = () => cluster.nodes.map((row) => row.node);
 const endpoints = () => [...names(), ...cluster.applications.map((row) => row.name), "client"];
-const groups = () => (cluster.groups.length ? cluster.groups : [names()]);
+const peers = (name) => names().filter((other) => other !== name);
+const between = (a, b) => [[a, b], [b, a]];
 const linkFaults = (from, to) => (cluster.link_labels[`${from}->${to}`] ?? []).join(" ");
+const isCut = ([from, to]) => /^(cut|hold|refuse)( |$)/.test(linkFaults(from, to));
+const isIsolated = (name) => peers(name).length > 0 && peers(name).flatMap((peer) => between(name, peer)).every(isCut);
 const role = (row) => row.role ?? (row.state === "running" ? "no response" : row.state);
 
 /** Render a new cluster status. */
@@ -45,12 +64,11 @@ function show(newer) {
   cluster = newer;
   if (first) build();
   if ($("#matrix tbody").rows.length !== endpoints().length) buildEndpoints();
-  $("#leader").textContent = headline();
+  writeLine($("#leader"), headline());
   document.title = `${$("#leader").textContent} · Raft bench`;
   showActivity(cluster.clients);
   showAlerts(cluster);
-  $("#views").replaceChildren(...cluster.disagreements.map(({ words, for_s }) =>
-    create("li", { textContent: `For ${for_s} s, ${words}` })));
+  writeList($("#views"), cluster.disagreements.map(({ words, for_s }) => `For ${for_s} s, ${words}`));
   cluster.nodes.forEach(showNode);
   cluster.applications.forEach(showApplication);
   for (const button of $("#matrix").querySelectorAll("button")) showLink(button);
@@ -69,43 +87,36 @@ function headline() {
   return leaders.length > 1 ? `${leaders.map((row) => row.node).join(", ")} claim to lead` : `${leader.node} leads`;
 }
 
-/** Create the elements for each node and link. Runs once. */
+/** Create the elements for each node. Runs once. */
 function build() {
   for (const name of names()) {
     $("#nodes tbody").append($("#node").content.cloneNode(true));
     $("#source").append(new Option(name));
     $("#request select").append(new Option(name));
-    $("#dots").append(shape("g", { "data-node": name }, shape("circle", { r: NODE_RADIUS }),
-      shape("text", { y: -2 }, name), shape("text", { y: 13, class: "index" })));
   }
-  $("#lines").classList.toggle("many", names().length > MAX_LABELLED_NODES);
-  $("#lines").classList.toggle("dense", names().length > 5);
-  for (const from of names()) {
-    $("#lines").append(...names().filter((to) => to !== from).map((to) => linked(shape("g", {}, shape("title", {}),
-      shape("path", { class: "hit" }), shape("path", { class: "shaft" }), shape("text", {})), from, to)));
-  }
-  $("main").inert = false;
+  document.documentElement.style.setProperty("--nodes", names().length);
+  $("#heal").disabled = false;
+  $("#controls").inert = false;
   showMessage("");
 }
 
 /** Create the link table, and the elements for new applications. Runs again after each `spawn`. */
 function buildEndpoints() {
-  const rows = $("#applications tbody");
+  const rows = $("#applications");
   for (const { name } of cluster.applications.slice(rows.rows.length)) {
     rows.append($("#application").content.cloneNode(true));
     $("#source").append(new Option(name));
   }
-  $("#applications").hidden = !rows.rows.length;
   // Only nodes accept connections, so nothing passes between two other endpoints.
   const carriesTraffic = (from, to) => from !== to && (names().includes(from) || names().includes(to));
-  const cell = (from, to) => (carriesTraffic(from, to) ? linked(create("button", { title: `${from} to ${to}` }), from, to) : "");
-  $("#matrix thead").replaceChildren(tableRow("th", ["from/to", ...endpoints()]));
-  $("#matrix tbody").replaceChildren(...endpoints().map((from) =>
-    tableRow("td", [create("b", { textContent: from }), ...endpoints().map((to) => cell(from, to))])));
+  const cell = (from, to) => (carriesTraffic(from, to) ? linked(create("button"), from, to) : "");
+  $("#matrix thead").replaceChildren(tableRow("th", "from/to", endpoints()));
+  $("#matrix tbody").replaceChildren(...endpoints().map((from) => tableRow("td", from, endpoints().map((to) => cell(from, to)))));
 }
 
-function tableRow(tag, parts) {
+function tableRow(tag, heading, parts) {
   const row = create("tr");
+  row.append(create("th", { textContent: heading }));
   row.append(...parts.map((part) => { const cell = create(tag); cell.append(part); return cell; }));
   return row;
 }
@@ -115,39 +126,29 @@ function linked(element, from, to) {
   return element;
 }
 
-function shape(name, attributes, ...inside) {
-  const element = document.createElementNS("http://www.w3.org/2000/svg", name);
-  for (const [key, value] of Object.entries(attributes)) element.setAttribute(key, value);
-  element.append(...inside);
-  return element;
-}
-
 function showActivity({ workload, clients, acknowledged_per_s: rate }) {
   const work = workload ? ` · ${clients} clients running: ${workload}` : "";
-  $("#rate").textContent = `${rate} writes acknowledged in the last second${work}`;
+  writeLine($("#rate"), `${rate} writes/s acknowledged${work}`);
 }
 
 /** Show the firing alerts. `prometheus` is a URL, the reason why it exited, or null. */
 function showAlerts({ prometheus, alerts }) {
   const running = prometheus?.startsWith("http"), link = $("#prometheus");
-  link.textContent = prometheus ? `Prometheus ${running ? "is monitoring the nodes" : prometheus}` : "";
+  const lines = alerts.map(({ alert, words }) => `${alert}: ${words}`);
+  link.hidden = !prometheus;
   if (running) link.href = prometheus;
   else link.removeAttribute("href");
-  $("#alerts").replaceChildren(...alerts.map(({ alert, words }) => create("li", { textContent: `${alert}: ${words}` })));
+  if (prometheus && !running) lines.push(`Prometheus ${prometheus}`);
+  writeList($("#alerts"), lines);
 }
 
 function showViolation(violation) {
-  $("#violation").hidden = !violation;
+  const summary = violation ? `${violation.verdict} ${violation.reason}` : "";
+  write($("#checked"), violation ? "" : "No violation found so far.");
+  write($("#violation"), summary);
   if (!violation) return;
-  const texts = {
-    strong: `${violation.verdict} ${violation.reason}`,
-    pre: [...violation.details, ...violation.notes, ...violation.advice].join("\n"),
-    code: `python -m bench show ${cluster.folder.split("/").pop()} --as-test`,
-  };
-  for (const [tag, text] of Object.entries(texts)) {
-    const element = $(`#violation ${tag}`);
-    if (element.textContent !== text) element.textContent = text; // Setting it again would clear the user's selection.
-  }
+  write($("#evidence pre"), [summary, "", ...violation.details, ...violation.notes, ...violation.advice].join("\n"));
+  write($("#evidence code"), `python -m bench show ${cluster.folder.split("/").pop()} --as-test`);
 }
 
 function showNode(row, index) {
@@ -155,24 +156,32 @@ function showNode(row, index) {
   tr.dataset.node = row.node;
   tr.className = nodeClass(row);
   [row.node, [role(row), ...row.faults].join(", "), row.term, row.commit_index, row.applied_index].forEach((value, column) => {
-    tr.cells[column].textContent = value ?? "–";
+    writeLine(tr.cells[column], String(value ?? "–"));
   });
   showButtons(tr, row);
 }
 
 function showApplication(row, index) {
-  const tr = $("#applications tbody").rows[index];
+  const tr = $("#applications").rows[index];
   const state = row.exit_code === null ? row.state : `down, exit status ${row.exit_code}`;
   tr.dataset.node = row.name;
-  tr.cells[0].textContent = row.name;
-  tr.cells[1].textContent = [state, ...row.faults].join(", ");
+  writeLine(tr.cells[0], row.name);
+  writeLine(tr.cells[1], [state, ...row.faults].join(", "));
   showButtons(tr, row);
 }
 
 function showButtons(tr, row) {
-  const [kill, pause] = tr.querySelectorAll("button");
-  kill.textContent = row.state === "down" ? "restart" : "kill";
-  pause.textContent = row.state === "paused" ? "resume" : "pause";
+  const { node } = tr.dataset;
+  const [isolate, kill, pause] = tr.querySelectorAll("button");
+  const offer = (button, fault, undo, isActive) => {
+    write(button, isActive ? undo : fault);
+    button.ariaLabel = `${button.textContent} ${node}`;
+    button.classList.toggle("undo", isActive);
+  };
+  offer(isolate, "isolate", "rejoin", isIsolated(node));
+  offer(kill, "kill", "restart", row.state === "down");
+  offer(pause, "pause", "resume", row.state === "paused");
+  isolate.disabled = !peers(node).length;
   pause.disabled = row.state === "down";
 }
 
@@ -182,59 +191,27 @@ const roleClass = (role) => (role === null ? "silent" : ROLES.includes(role) ? r
 const nodeClass = (row) => ({ running: roleClass(row.role), paused: "pause", down: "down" })[row.state];
 
 function showLink(button) {
-  const faults = linkFaults(button.dataset.from, button.dataset.to);
-  button.textContent = faults || "·";
+  const { from, to } = button.dataset;
+  const faults = linkFaults(from, to);
+  write(button, faults || "·");
+  button.title = `${from} to ${to}: ${faults || "up"}`;
+  button.ariaLabel = button.title;
   button.classList.toggle("faulty", faults !== "");
 }
 
-// The map: one ring per network partition
-
-const MAX_LABELLED_NODES = 3; // With more nodes, link labels would overlap, so they appear only when hovered.
-const MAP_WIDTH = 640, CENTER_Y = 190, NODE_RADIUS = 30, RING_MARGIN = 48;
-let dragged = null;
-
-function layout() {
-  const shares = groups().map((group) => group.length + 1), sum = shares.reduce((a, b) => a + b);
-  const places = {}, rings = [];
-  let left = 0;
-  groups().forEach((group, index) => {
-    const share = (MAP_WIDTH * shares[index]) / sum, x = left + share / 2;
-    const radius = group.length === 1 ? 0 : Math.min(120, share / 2 - RING_MARGIN);
-    group.forEach((node, place) => {
-      const angle = (2 * Math.PI * place) / group.length - Math.PI / 2;
-      places[node] = { x: x + radius * Math.cos(angle), y: CENTER_Y + radius * Math.sin(angle) };
-    });
-    rings.push({ x, radius: radius + RING_MARGIN });
-    left += share;
-  });
-  return { places, rings };
-}
+const showTopology = drawTopology($("#map"));
 
 function showMap() {
-  const { places, rings } = layout();
-  if (dragged) places[dragged.node] = dragged;
-  $("#rings").replaceChildren(...rings.map(({ x, radius }) => shape("circle", { cx: x, cy: CENTER_Y, r: radius })));
-  for (const arrow of $("#lines").children) showArrow(arrow, places);
-  cluster.nodes.forEach((row, index) => {
-    const dot = $("#dots").children[index], { x, y } = places[row.node];
-    dot.setAttribute("transform", `translate(${x} ${y})`);
-    dot.setAttribute("class", nodeClass(row));
-    dot.lastChild.textContent = row.commit_index ?? role(row);
+  showTopology({
+    nodes: cluster.nodes.map((row) => ({ name: row.node, kind: nodeClass(row), caption: role(row).toLowerCase() })),
+    clients: cluster.applications.map((row) => ({ name: row.name, kind: row.state === "paused" ? "pause" : row.state })),
+    links: cluster.link_labels,
   });
-}
-
-/** Draw a link, offset sideways to leave room for the reverse link. */
-function showArrow(arrow, places) {
-  const { from, to } = arrow.dataset, a = places[from], b = places[to], faults = linkFaults(from, to);
-  const distance = Math.hypot(b.x - a.x, b.y - a.y) || 1, ahead = [(b.x - a.x) / distance, (b.y - a.y) / distance];
-  const at = (along, aside) => [a.x + ahead[0] * along - ahead[1] * aside, a.y + ahead[1] * along + ahead[0] * aside];
-  const [title, hit, shaft, text] = arrow.children, [x, y] = at(distance * 0.36, 22);
-  arrow.setAttribute("class", faults ? "faulty" : "");
-  title.textContent = `${from} to ${to}: ${faults || "up"}`;
-  for (const path of [hit, shaft]) path.setAttribute("d", `M${at(NODE_RADIUS + 2, 6)}L${at(distance - NODE_RADIUS - 3, 6)}`);
-  text.setAttribute("x", x);
-  text.setAttribute("y", y + 4);
-  text.textContent = groups().some((group) => group.includes(from) && group.includes(to)) ? faults : "";
+  const notes = [];
+  if (cluster.groups.length) notes.push(`partition: ${cluster.groups.map((group) => `{${group.join(" ")}}`).join(" | ")}`);
+  const affected = names().filter((node) => linkFaults(node, "client") || linkFaults("client", node));
+  if (affected.length) notes.push(`faulty client links: ${affected.join(" ")}`);
+  writeLine($("#groups"), notes.join(" · "));
 }
 
 // Event log
@@ -278,9 +255,15 @@ function filterLog() {
 const OTHER_FAULTS = { delay: { fault: "Delay", latency_ms: 200 }, bandwidth: { fault: "Bandwidth", rate_kib_s: 16 } };
 const NODE_FAULTS = { kill: "Kill", pause: "Pause" };
 const inject = (fault) => command("inject", { fault });
-const between = (a, b) => [[a, b], [b, a]];
 
-function clickLink({ target }) {
+function clickLine({ target }) {
+  const { from: a, to: b } = target.closest("[data-from]")?.dataset ?? {};
+  if (!a) return;
+  if (linkFaults(a, b) || linkFaults(b, a)) command("heal", { links: between(a, b) });
+  else inject({ fault: "Cut", links: between(a, b) });
+}
+
+function clickCell({ target }) {
   const { from: a, to: b } = target.closest("[data-from]")?.dataset ?? {}, fault = $("#fault").value;
   if (!a) return;
   const isOneWay = $("#one-way").checked && !(fault in OTHER_FAULTS);
@@ -292,7 +275,16 @@ function clickProgram({ target }) {
   if (!target.matches("button")) return;
   const action = target.textContent, node = target.closest("tr").dataset.node;
   if (action in NODE_FAULTS) inject({ fault: NODE_FAULTS[action], node });
+  else if (action === "isolate") inject({ fault: "Cut", sources: [node] });
+  else if (action === "rejoin") rejoin(node);
   else command(action, { nodes: [node] });
+}
+
+/** Heal the cuts of an isolated node. Other isolated nodes stay isolated, unless it has no other peers. */
+function rejoin(node) {
+  const connected = peers(node).filter((peer) => !isIsolated(peer));
+  const targets = connected.length && names().includes(node) ? connected : peers(node);
+  command("heal", { links: targets.flatMap((peer) => between(node, peer)), only: "Cut" });
 }
 
 /** Partition the cluster into these groups, and heal the cuts within each group. */
@@ -304,42 +296,14 @@ async function partition(sides) {
   if (within.some(([a, b]) => linkFaults(a, b))) await command("heal", { links: within, only: "Cut" });
 }
 
-function drag(event) {
-  const node = event.target.closest("[data-node]")?.dataset.node, map = $("#map");
-  if (!node || event.button) return;
-  const follow = ({ clientX, clientY }) => {
-    const { x, y } = new DOMPoint(clientX, clientY).matrixTransform(map.getScreenCTM().inverse());
-    dragged = { node, x, y };
-    showMap();
-  };
-  map.setPointerCapture(event.pointerId);
-  map.addEventListener("pointermove", follow);
-  map.addEventListener("lostpointercapture", () => {
-    map.removeEventListener("pointermove", follow);
-    const dropped = dragged;
-    dragged = null;
-    if (dropped) drop(dropped);
-    showMap();
-  }, { once: true });
-}
-
-/** Move a node to the ring where it is dropped, or isolate it if that is outside all rings. */
-function drop({ node, x, y }) {
-  const goal = layout().rings.findIndex((ring) => Math.hypot(ring.x - x, CENTER_Y - y) < ring.radius);
-  if (groups()[goal]?.includes(node)) return;
-  const left = groups().map((group) => group.filter((other) => other !== node));
-  goal < 0 ? left.push([node]) : left[goal].push(node);
-  partition(left.filter((group) => group.length));
-}
-
 async function sendRequest({ key, value, node }, action) {
   const output = $("#request output");
-  output.textContent = "waiting for the response";
+  writeLine(output, "waiting for the response");
   const details = action === "put" ? { value } : { freshness: "linearizable" };
   const response = await command(action, { key, node: node || null, ...details });
-  if (!response) output.textContent = "";
-  else if (action === "put") output.textContent = `${response.node} acknowledged ${value}`;
-  else output.textContent = `${response.node} returned ${response.value}`;
+  if (!response) writeLine(output, "");
+  else if (action === "put") writeLine(output, `${response.node} acknowledged ${value}`);
+  else writeLine(output, `${response.node} returned ${response.value}`);
 }
 
 function onSubmit(selector, act) {
@@ -349,16 +313,14 @@ function onSubmit(selector, act) {
   });
 }
 
-$("#map").addEventListener("click", clickLink);
-$("#map").addEventListener("pointerdown", drag);
-$("#matrix").addEventListener("click", clickLink);
+$("#map").addEventListener("click", clickLine);
+$("#matrix").addEventListener("click", clickCell);
 $("#heal").addEventListener("click", () => command("heal"));
 $("#stop-workload").addEventListener("click", () => command("workload"));
 $("#source").addEventListener("change", filterLog);
 $("#log").addEventListener("scroll", onScroll);
 new ResizeObserver(scrollToNewest).observe($("#log"));
 $("#nodes").addEventListener("click", clickProgram);
-$("#applications").addEventListener("click", clickProgram);
 onSubmit("#partition", ({ groups }) => partition(groups.trim().split(/\s+/).map((group) => group.split(","))));
 onSubmit("#request", sendRequest);
 onSubmit("#workload", ({ workload, clients, rate_per_s }) =>
@@ -383,7 +345,8 @@ async function watch() {
       ended = (attempts += 1) >= MAX_ATTEMPTS;
     }
   }
-  $("main").inert = true;
+  $("#heal").disabled = true;
+  $("#controls").inert = true;
   showMessage(`The cluster has ended${cluster ? `; its run is kept in ${cluster.folder}` : ""}`);
 }
 
@@ -391,8 +354,10 @@ async function paint() {
   for (let picture; !ended; await pause(PICTURE_MS)) {
     await untilVisible();
     const svg = await request("/picture").then((response) => response.text(), () => "");
+    const hadFocus = document.activeElement === $("#picture svg.chart");
     if (svg && picture) picture.update(svg);
     else if (svg) picture = draw($("#picture"), svg);
+    if (hadFocus) $("#picture svg.chart").focus({ preventScroll: true });
   }
 }
 
