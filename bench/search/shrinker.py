@@ -29,13 +29,15 @@ from faults.processes.signals import preserving_interrupt
 
 SHRINK_S = 240.0
 """The default time limit. At most half of a limit is for reducing a case, and the rest for measuring its rate."""
-QUICK_S = 50.0
+QUICK_S = 40.0
 """The time after which shrinking stops by default, once the case is down to one round or to steps."""
 RATE_ATTEMPTS = 6
 CERTAIN_ATTEMPTS = 4
 """Measuring the failure rate stops once this many replays have all failed. More would not shorten the test."""
 RELIABLE = 0.5
 """The share of its replays in which a smaller case must fail."""
+HOPELESS_LEAD = 2
+"""A smaller case is dropped once it has passed this many more replays than it has failed. Passes take the longest."""
 
 
 def failure_to_shrink(out: Console, runner: CaseRunner, case: Case, source: str) -> CaseResult:
@@ -158,6 +160,10 @@ class Shrinker:
                         self._save(best)
                 if is_last or _rate(result) >= RELIABLE:
                     break
+                if best and not _rate(best):  # The time may run out before the next candidate's first replay.
+                    self._save(candidates[candidates.index(candidate) + 1])
+                    measured.clear()
+                    best = None
                 print_lines(self._out, f"the case {_describe_rate(result)}; falling back to a larger one")
         if best is None:
             print_lines(self._out, "no replay finished in time; to measure the failure rate, use `shrink --for 10m`")
@@ -171,7 +177,7 @@ class Shrinker:
     ) -> Generator[CaseResult, None, None]:
         """Replay the case repeatedly, each time yielding its latest failure with the updated reproduction rate.
 
-        With `may_give_up`, stops once the rate cannot reach `RELIABLE`. Raises TimeUpError after `deadline_s`.
+        With `may_give_up`, stops once passes lead by `HOPELESS_LEAD`. Raises TimeUpError after `deadline_s`.
         """
         wanted = failed.wanted
         case = failed.case.with_violation(wanted)
@@ -190,7 +196,8 @@ class Shrinker:
                 progress.done = f"replaying the smallest case: {reproduced} of {len(runs)} failed"
                 progress.share = len(runs) / RATE_ATTEMPTS
                 yield replace(failed, case=with_rate(case, runs))
-                is_hopeless = may_give_up and len(runs) - reproduced > (1 - RELIABLE) * RATE_ATTEMPTS
+                passed = len(runs) - reproduced
+                is_hopeless = may_give_up and passed - reproduced >= HOPELESS_LEAD
                 if is_hopeless or reproduced == len(runs) == CERTAIN_ATTEMPTS:
                     return
 
