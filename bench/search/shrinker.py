@@ -22,7 +22,7 @@ from bench.search.case_runner import CaseRunner
 from bench.search.explore import Search
 from bench.search.pool import TimeUpError
 from bench.search.replay import follow
-from bench.search.shrink import ShrinkProgress, fallbacks, has_several_rounds, shrink_case, size
+from bench.search.shrink import ShrinkProgress, fallbacks, has_several_rounds, shrink_case
 from faults.errors import UserError
 from faults.phrases import counted, listed
 from faults.processes.signals import preserving_interrupt
@@ -58,20 +58,21 @@ def failure_to_shrink(out: Console, runner: CaseRunner, case: Case, source: str)
 
 
 def shrink_failures(out: Console, search: Search, limit_s: float) -> None:
-    """Shrink one case per failure signature, smallest first, for `limit_s` or `SHRINK_S` in all, whichever is less."""
+    """Shrink one case per failure signature, worst first, for `limit_s` or `SHRINK_S` in all, whichever is less."""
     deadline_s = time.monotonic() + min(limit_s, SHRINK_S)
     failures = search.result.failures
-    for signature in sorted(search.result.signatures, key=lambda signature: size(failures[signature].case)):
-        if not failures[signature].is_shrunk:
+
+    def priority(signature: str) -> tuple[int, float]:
+        return failures[signature].result.verdict.rank, search.totals.found_s.get(signature, 0.0)
+
+    for signature in sorted(search.result.signatures, key=priority):
+        if not failures[signature].is_shrunk and deadline_s - time.monotonic() > QUICK_S:
             _shrink_failure(out, search, signature, deadline_s)
 
 
 def _shrink_failure(out: Console, search: Search, signature: str, deadline_s: float) -> None:
     """Shrink and save a case with this signature by the monotonic `deadline_s`. Replay it if no run is stored."""
-    shrinks = deadline_s - time.monotonic() > QUICK_S
     if search.stored_failure(signature) is None:
-        if not shrinks:  # Replays take too long for an explanation alone.
-            return
         if search.has_stopped and signature in search.proven:  # Another case's INVALID has interrupted this one.
             return
         with suppress(TimeUpError):
@@ -80,11 +81,11 @@ def _shrink_failure(out: Console, search: Search, signature: str, deadline_s: fl
     if failure is None:
         print_lines(out, f"not shrinking {signature}: no replay reproduced this failure signature")
         return
-    if shrinks and len(search.result.signatures) > 1:
+    if len(search.result.signatures) > 1:
         print_lines(out, f"shrinking {signature}")
     with preserving_interrupt():  # Ctrl-C saves the smallest case so far, and then ends the command.
-        smallest, replay = Shrinker(out, search.runner, failure).shrink(deadline_s - time.monotonic() if shrinks else 0)
-        search.keep_smallest(signature, replace(smallest, is_shrunk=shrinks), replay)
+        smallest, replay = Shrinker(out, search.runner, failure).shrink(deadline_s - time.monotonic())
+        search.keep_smallest(signature, replace(smallest, is_shrunk=True), replay)
 
 
 class Shrinker:

@@ -52,7 +52,9 @@ class _Finding:
         """Explain the failure in about `rows` screen rows. Omits the evidence if `rows` is 0 or no run exists."""
         run = self.failure.run
         replay = self.replay_command()
-        commands = [as_test_hint(self.failure)] if run else []
+        commands = [
+            as_test_hint(self.failure) if run else terminal.as_test_line(str(terminal.relative_path(self.case_file)))
+        ]
         commands.append(f"to ignore: --ignore {shlex.quote(self.signature)}")
         has_report = run is not None and run.stored.report.exists()  # A run without one cannot be explained either.
         if run and has_report and rows:
@@ -66,15 +68,15 @@ class _Finding:
         return [*lines, f"replay: {replay}", *commands]
 
     def violation(self, *, names_round: bool = True) -> CheckResult:
-        """Return the failed check's result, with a note on how many cases reproduced it and in which round."""
+        """Return the failed check's result, with a note on how many cases had it and in which round."""
         cases = count(self.seeds)
         where = detection_phase(self.failure) if names_round else ""
         notes = list(self.failure.result.notes)
         if cases > 1:
             example = f", this one in {where}" if where else ""
-            notes.append(f"{cases} cases reproduced it{example}")
+            notes.append(f"it occurred in {cases} cases{example}")
         elif where:
-            notes.append(f"it reproduced in {where}")
+            notes.append(f"it occurred once, in {where}")
         return replace(self.failure.result, notes=tuple(notes), waived=())
 
     def replay_command(self) -> str:
@@ -84,6 +86,16 @@ class _Finding:
         if run and self.failure.result == run.decisive:  # A run's own case replays only that violation.
             return terminal.repeat_command(run.stored)
         return self.case_file_command()
+
+    def shrink_hint(self) -> str:
+        """Return the line that asks to measure the case, or "" if it can already confirm a fix."""
+        violation = self.failure.case.violation
+        if violation and violation.attempts_needed:
+            return ""
+        run = self.failure.run
+        file = run.folder / CASE if run and self.failure.result == run.decisive else self.case_file
+        space = self._search.space
+        return terminal.shrink_line(file, space.system, space.visibility, self._search.runner.round_file)
 
     def case_file_command(self) -> str:
         space = self._search.space
@@ -121,6 +133,8 @@ class SearchReport:
         summary += f"\nsummary: {terminal.relative_path(page)}"
         if not self._findings:
             return summary
+        if hint := next(filter(None, (finding.shrink_hint() for finding in self._findings)), ""):
+            summary += f"\n{hint}"
         worst, *others = self._findings
         rest = ["\n".join(finding.describe(math.inf if verbose else 0)) for finding in others]
         rest.append(summary)

@@ -8,7 +8,6 @@ import re
 import shlex
 from pathlib import Path
 from types import SimpleNamespace
-from unittest.mock import Mock
 
 import pytest
 
@@ -108,12 +107,14 @@ def test_a_search_with_a_finding_explains_it_at_once_and_ends_with_one_screen(op
     assert f"replay: {worst['replay']}" in screen
     assert "1. search all rounds and cluster sizes (no --rounds, no --nodes)" in screen
     assert "not run" not in screen
-    assert Path(screen.rpartition("summary: ")[2]).samefile(document["page"])
+    page, last = screen.rpartition("summary: ")[2].splitlines()
+    assert Path(page).samefile(document["page"])
+    assert re.search("before you change the code: .* shrink ", last)
+    assert "(shrunk)" not in bench(tmp_path, "runs").output
     assert worst["reason"] in html.unescape(Path(document["page"]).read_text())
 
 
-def test_after_ctrl_c_each_finding_replays_a_case_of_its_own(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bench.search.shrinker.Shrinker.shrink", Mock(side_effect=KeyboardInterrupt))
+def test_each_finding_replays_a_case_of_its_own(tmp_path: Path) -> None:
     result = bench(tmp_path, f"{EXPLORE} --seeds 1 --rounds rounds.py,two_panics --for 1ms")
     first, second = json.loads(result.stdout)["summary"]["violations"]
     assert first["replay"] != second["replay"]
