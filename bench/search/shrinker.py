@@ -57,6 +57,12 @@ def failure_to_shrink(out: Console, runner: CaseRunner, case: Case, source: str)
     raise UserError(f"nothing to shrink: {problem}; see: {PROGRAM} replay")
 
 
+def reserved_s(limit_s: float) -> float:
+    """Return the part of a search's time limit that it leaves for shrinking, once it has a finding."""
+    half_s = min(limit_s / 2, SHRINK_S)
+    return half_s if half_s > QUICK_S else 0.0
+
+
 def shrink_failures(out: Console, search: Search, limit_s: float) -> None:
     """Shrink one case per failure signature, worst first, for `limit_s` or `SHRINK_S` in all, whichever is less."""
     deadline_s = time.monotonic() + min(limit_s, SHRINK_S)

@@ -27,6 +27,8 @@ from faults.errors import printable
 MARKS = {"ok": "[green]ok[/]      ", "skipped": "[dim]skipped[/] ", "failed": "[bold red]FAILED[/]  "}
 INDENT = " " * 8
 """The width of the marks."""
+SEARCH_TIME = "3m"
+"""The limit of the recommended search. Half of it is enough to shrink and measure an outage."""
 SKIPPED = """
 skipped: partitions, power loss and the loss of the leader, which `explore` tests
   so stale reads, and writes that are not synced or not replicated, can pass these steps"""
@@ -73,7 +75,7 @@ def print_checkup(system: SystemSpec, timeout_scale: float | None) -> bool:
         print_lines(out, "not measured: failovers and snapshots, which need a leader, partitions and writes")
         print_lines(out, SKIPPED_WITHOUT_DATA if system.definition.why_unsupported("workload") else SKIPPED)
     print_lines(out, "the system config works; search for bugs with")
-    print_lines(out, f"  {PROGRAM} explore --system {shlex.quote(_relative(str(system)))} --for 2m")
+    print_lines(out, f"  {PROGRAM} explore --system {shlex.quote(_relative(str(system)))} --for {SEARCH_TIME}")
     if changes := config_changes(system):
         print_lines(out, f"next, if your system has this feature, {changes[0]}")
     return True

@@ -31,7 +31,7 @@ from bench.search.explore import Search
 from bench.search.replay import print_case_result, write_report_if_kept
 from bench.search.seeds import count, ranges_of, select_seeds
 from bench.search.selection import faults_left_out
-from bench.search.shrinker import as_test_hint, shrink_failures
+from bench.search.shrinker import as_test_hint, reserved_s, shrink_failures
 from bench.systems.spec import DEFAULT_SYSTEM
 from faults.errors import UserError
 from faults.phrases import counted
@@ -181,6 +181,7 @@ def _explore(out: Console, search: Search, options: ExploreOptions, limit_s: flo
     print_lines(out, "each case starts a cluster and runs rounds on it: short fault scenarios, which `list` describes")
     announced = set(search.result.signatures)
     reported = set(announced)
+    shrink_s = 0.0 if options.no_shrink else reserved_s(limit_s)
     with (
         search.workers(options.dask, _print_progress) as workers,
         showing(out, _describe_progress(search), limit_s) as progress,
@@ -205,6 +206,10 @@ def _explore(out: Console, search: Search, options: ExploreOptions, limit_s: flo
             running = ", ".join(dict.fromkeys(search.activities.describe()))
             progress.detail = f"running {running}" if running else ""
             progress.share = (count(search.done) + count(search.unknown)) / count(search.to_run)
+            left_s = progress.began_s + limit_s - time.monotonic()
+            if shrink_s and left_s < shrink_s and search.is_ready_to_shrink:
+                print_lines(out, "leaving the rest of --for to shrinking; --no-shrink searches to the end")
+                break
 
 
 def _describe_progress(search: Search) -> str:

@@ -138,6 +138,15 @@ def test_a_finding_is_shrunk_to_one_round_that_fails_again(tmp_path: Path, monke
     assert bench(tmp_path, "runs").output.count("(shrunk)") == 1
 
 
+def test_a_search_with_a_finding_leaves_time_to_measure_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bench.commands.explore.command.reserved_s", lambda limit_s: limit_s)
+    monkeypatch.setattr("bench.search.shrink.LOAD_ALONE", (PlannedRound("short"),))  # The real one is slow.
+    result = bench(tmp_path, f"{FAILING_SEARCH} --seeds 3 --keep-going --for 1h --json")
+    assert json.loads(result.stdout)["cases"] == 1
+    assert "failed again in 1 of 1" in result.stderr
+    assert "before you change the code" not in result.stderr
+
+
 def test_a_case_that_passes_is_not_shrunk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bench.search.case_runner.REPRODUCTION_ATTEMPTS", 1)
     (tmp_path / "passing.json").write_bytes(case_of("harmless").to_json())
