@@ -1,5 +1,6 @@
 """The tables of results at the end of the acceptance tests. Each test records its entry as the property "result"."""
 
+import statistics
 from collections import defaultdict
 from collections.abc import Mapping
 
@@ -15,6 +16,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     systems: dict[str, dict[str, str]] = defaultdict(dict)
     others: dict[str, dict[str, str]] = {}
     green_runs: dict[str, dict[str, str]] = {}
+    times_s: list[float] = []
     for outcome in ("passed", "failed", "error"):
         for report in terminalreporter.stats.get(outcome, ()):
             properties = dict(getattr(report, "user_properties", ()))
@@ -25,12 +27,16 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
                 systems[properties["system"]][properties["scenario"]] = result
             elif "result" in properties or not report.passed:
                 others[report.nodeid.rpartition("::test_")[2]] = {"result": result}
+            if "seconds to a test" in properties:
+                times_s.append(properties["seconds to a test"])
             for name, reason in properties.items():
                 if name.startswith("green "):
                     green_runs[name.removeprefix("green ")] = {"reason in limits.md": reason}
     for heading, rows in (("system", systems), ("test", others), ("green run whose bug took effect", green_runs)):
         if rows:
             terminalreporter.write(table(heading, rows))
+    if times_s:
+        terminalreporter.line(f"median from the start of a search to its test: {statistics.median(times_s):.0f} s")
 
 
 def table(heading: str, rows: Mapping[str, Mapping[str, str]]) -> str:
