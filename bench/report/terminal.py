@@ -340,6 +340,11 @@ def replay_command_for(file: Path, manifest: Manifest) -> str:
     return replay_command(file, manifest.backend, manifest.system, manifest.visibility, _round_file(manifest))
 
 
+def shrink_command_for(file: Path, manifest: Manifest) -> str:
+    """Return the shell command that minimizes the failing case in `file`, on the system of the run in `manifest`."""
+    return command("shrink", file, *_case_options(manifest.system, manifest.visibility, _round_file(manifest)))
+
+
 def shrink_line(file: Path, system: SystemSpec, visibility: Visibility, round_file: Path | None) -> str:
     """Return a hint with the command that measures how often the case in `file` fails."""
     shrink = command("shrink", file, *_case_options(system, visibility, round_file))
