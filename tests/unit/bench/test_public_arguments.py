@@ -39,7 +39,7 @@ NOT_CONSTRUCTED = (
     api.WaitTimeoutError,
 )
 """The bench returns or raises these."""
-PARTS = (api.Link, api.Rate, Item)
+PARTS = (api.FailureSignature, api.Link, api.Rate, Item)
 """These are converted by the call that receives them."""
 EXAMPLES_BY_NAME = {"links": (api.Link("n1", "n2"),), "sources": ("n1",), "call": "sync"}
 NODE_PARAMETERS = ("node", "nodes", "among", "other_than", "to", "leader", "groups")
