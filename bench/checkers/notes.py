@@ -9,12 +9,12 @@ from bench.checkers.fault_coverage import bypass_reason
 from bench.checkers.preconditions import precondition_of
 from bench.checkers.suspects import LOSSES, OLD_READS, serving_node_notes, signature_of, without_unrelated_faults
 from bench.core.analysis.periods import (
+    STATUS_LAG_S,
     Period,
     active_faults,
     cluster_fault_periods,
     fault_periods,
     last_correct_s,
-    likely_round,
     periods_of,
     with_permanent_strands,
 )
@@ -25,11 +25,13 @@ from bench.core.timeline import (
     BenchStalled,
     Evicted,
     Exited,
+    FaultBegan,
     HalfClosed,
     Logged,
     NoPacketDrops,
     Overloaded,
     PortTaken,
+    RecoveryBegan,
     RecoveryFinished,
     RoundEnded,
     StallOutcome,
@@ -214,21 +216,35 @@ def with_notes(result: CheckResult, evidence: Evidence) -> CheckResult:
 
 
 def causes_since_s(result: CheckResult, evidence: Evidence) -> float:
-    """Return the time from which to look for a violation's causes: its fault round's start, or shortly before it."""
+    """Return when the cluster last passed its checks before a violation, or 0. Any later fault may be its cause.
+
+    A lost write can stay unread for long, so the checks count only if they came before that write.
+    """
     shown_s = result.since_s or result.at_s or evidence.end_s
     if result.verdict is Verdict.INVALID:
         shown_s = last_correct_s(result, shown_s)
-    recent_since_s = shown_s - (recent_window_s(evidence) + evidence.restart_s)
-    suspected_round = likely_round(result, evidence.records(RoundEnded))
-    if suspected_round is None:
-        return recent_since_s
-    since_s = min(suspected_round.since_s, shown_s)
-    if result.operations:
-        return since_s
-    # A node may fail on its damaged files only once the next round has begun.
-    own_stops = (period for period in periods_of(evidence, Stop) if period.target in result.nodes)
-    stops = [period for period in own_stops if recent_since_s <= period.until_s <= shown_s]
-    return min(since_s, stops[-1].since_s) if stops else since_s
+    if (result.indexes or result.terms) and not result.operations:
+        shown_s -= STATUS_LAG_S
+    if result.verdict is Verdict.CRASH:  # A node may fail on its damaged files only once the next round has begun.
+        recent = recent_faults(evidence, result.nodes, shown_s, shown_s)
+        shown_s = next((period.since_s for period in recent if isinstance(period.fault, Stop)), shown_s)
+    return max((at_s for at_s in _checks_passed_s(result, evidence) if at_s <= shown_s), default=0.0)
+
+
+def _checks_passed_s(result: CheckResult, evidence: Evidence) -> list[float]:
+    """Return the times at which a run went on to its next round or test, which it does only with a healthy cluster."""
+    rounds = list(evidence.records(RoundEnded))
+    starts_s = [ended.since_s for ended in rounds]
+    if rounds and any(evidence.records(RecoveryBegan)):
+        return starts_s
+    # A test or an unfinished round has no record of its start, so the end of the previous one stands for it.
+    ends_s = [ended.at_s for ended in rounds[-1:]]
+    ends_s += [ended.at_s for ended in evidence.records(RecoveryFinished) if ended.stall is None]
+    activity_s = [record.at_s for record in evidence.timeline if isinstance(record, FaultBegan | RecoveryBegan)]
+    if result.verdict is Verdict.FAILED and result.at_s is not None and not rounds:
+        activity_s.append(result.at_s)
+    latest_s = max(activity_s, default=0.0)
+    return starts_s + [at_s for at_s in ends_s if at_s <= latest_s]
 
 
 def _known_behaviour_notes(result: CheckResult, evidence: Evidence) -> Iterator[str]:

@@ -47,7 +47,7 @@ OLD_READS = (Anomaly.STALE_READ, Anomaly.NON_MONOTONIC_READ)
 DISK_DAMAGE = (DiskLoss, DamagedFile, FailedFsync, FullDisk)
 SEVERE_FAULTS = (*DISK_DAMAGE, PowerLoss, Stop, Strand, Pause, SlowDisk, ClockJump)
 FAULTS_BY_SEVERITY = (*SEVERE_FAULTS, Cut, Fault)
-"""The fault classes, likeliest cause first."""
+"""The order of a signature's faults. Shrinking tries to remove the last ones first."""
 RECENT_S = 3.0
 """A node's event counts as recent within this time of an operation."""
 
@@ -137,7 +137,7 @@ def _last_leader(evidence: Evidence, at_s: float) -> Status | None:
 
 
 def signature_of(result: CheckResult, evidence: Evidence, since_s: float, at_s: float) -> FailureSignature:
-    """Return the symptom and likely faults that tell this violation from others. Faults count between these times."""
+    """Return the symptom and the faults that tell this violation from others. Faults count between these times."""
     if result.verdict is Verdict.CRASH:  # Its message says more than any fault.
         return FailureSignature(f"crash ({result.rule})" if result.rule else result.check)
     known = signature(result)
@@ -145,29 +145,14 @@ def signature_of(result: CheckResult, evidence: Evidence, since_s: float, at_s: 
         return known
     cited = cited_operations(result, evidence) if result.anomaly in OLD_READS else []
     place = _connectivity_of(cited[0], cited[-1], evidence) if cited else known.place
-    lost = cited_operations(result, evidence) if result.anomaly in LOSSES else []
-    is_outage = result.verdict is Verdict.OUTAGE
-    own = _primary_faults(result, evidence) if is_outage else []
-    suspects = without_unrelated_faults(result, evidence) if is_outage else evidence
-    periods = with_permanent_strands(cluster_fault_periods(suspects))
+    periods = with_permanent_strands(cluster_fault_periods(evidence))
     around = [period for period in periods if period.overlaps(since_s, at_s)]
-
-    def unlikeliness(period: Period) -> tuple[bool, bool, int, bool]:
-        is_primary = period.fault in own
-        has_lasted = is_outage and period.until_s >= at_s
-        rank = next(rank for rank, kind in enumerate(FAULTS_BY_SEVERITY) if isinstance(period.fault, kind))
-        is_too_early = bool(lost) and _is_earlier_power_loss_elsewhere(period, lost[0])
-        if is_too_early:
-            rank = FAULTS_BY_SEVERITY.index(Stop)
-        return not is_primary, not is_primary and not has_lasted, rank, is_too_early
-
-    kinds = dict.fromkeys(period.kind for period in sorted(around, key=unlikeliness))
+    kinds = dict.fromkeys(period.kind for period in sorted(around, key=_rank))
     return FailureSignature(known.symptom, place, tuple(kinds))
 
 
-def _is_earlier_power_loss_elsewhere(period: Period, write: Operation) -> bool:
-    """Return whether `period` is a power loss on a node other than the write's that ended before the write was sent."""
-    return isinstance(period.fault, PowerLoss) and period.until_s < write.invoked_s and period.target != write.node
+def _rank(period: Period) -> int:
+    return next(rank for rank, kind in enumerate(FAULTS_BY_SEVERITY) if isinstance(period.fault, kind))
 
 
 def _connectivity_of(missed: Operation, read: Operation, evidence: Evidence) -> str:

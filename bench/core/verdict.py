@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
-from bench.core.violation import FailureSignature, Precondition
+from bench.core.violation import FailureSignature, Precondition, is_covered
 from faults.arguments import convert_fields
 
 NO_BENCH_FAILURE = "no_bench_failure"
@@ -253,7 +253,7 @@ def distinct_violations(results: Iterable[CheckResult], ignored: Collection[str]
         if result.verdict.is_violation and not is_explained:
             name = str(signature(result))
             first.setdefault(name, result)
-            has_invalid |= is_invalid and name not in ignored
+            has_invalid |= is_invalid and not is_covered(name, ignored)
     return list(first.values())
 
 

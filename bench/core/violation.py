@@ -1,5 +1,7 @@
 """Failure signatures, preconditions, and the violation that a stored case reproduces."""
 
+import re
+from collections.abc import Collection, Iterable
 from typing import Annotated, Literal, NamedTuple
 
 import msgspec
@@ -11,6 +13,9 @@ MISS_ESTIMATE = 0.05
 """Attempts are added until the estimated chance that all miss the bug is this low. For one bug, it can be higher."""
 MAX_ATTEMPTS = 40
 """The limit on a replay's attempts. It is enough for a violation that reproduces in one run of ten."""
+
+MAX_DISTINCT_FAULTS = 2
+"""A signature with at most this many faults is always its own finding: many rounds test one fault by means of a cut."""
 
 ISOLATED = "on an isolated node"
 CONNECTED = "on a connected node"
@@ -28,9 +33,10 @@ PHRASES: dict[Requests, str] = {
 
 
 class FailureSignature(NamedTuple):
-    """A violation's symptom and likely causes, without nodes and times. `str` returns the name that users see.
+    """A violation's symptom and the faults before it, without nodes and times. `str` returns the name that users see.
 
-    Two bugs can have one symptom, so "lost write after kill" and "lost write after power_loss" are two findings.
+    Two bugs can have one symptom, so "lost write after kill" and "lost write after power_loss" are two findings. Of
+    several kinds of faults, none is known to be the cause, so the name lists all: "lost write (faults: cut, kill)".
     """
 
     symptom: str
@@ -38,12 +44,42 @@ class FailureSignature(NamedTuple):
     place: str = ""
     """A phrase such as "on an isolated node", which replaces the faults in the signature's name. Often ""."""
     faults: tuple[str, ...] = ()
-    """The kinds of the faults around it, the likeliest cause first."""
+    """The kinds of the faults since the cluster last passed its checks, the most severe first."""
 
     def __str__(self) -> str:
         if self.place:
             return f"{self.symptom} {self.place}"
+        if len(self.faults) > 1:
+            return f"{self.symptom} (faults: {', '.join(sorted(self.faults))})"
         return f"{self.symptom} after {self.faults[0]}" if self.faults else self.symptom
+
+
+def _parse_name(name: str) -> tuple[str, set[str]]:
+    """Split a signature's name, as `--ignore` takes it, into the symptom with its place, and the kinds of faults."""
+    match = re.fullmatch(r"(.+) after (\w+)", name) or re.fullmatch(r"(.+) \(faults: ([\w, ]+)\)", name)
+    if match is None:
+        return name, set()
+    return match[1], set(re.findall(r"\w+", match[2]))
+
+
+def is_covered(name: str, known: Iterable[str]) -> bool:
+    """Return whether one of the `known` signatures has the symptom of `name`, and only faults that `name` has too.
+
+    A bug that needs a kill also appears after a kill and a cut.
+    """
+    symptom, faults = _parse_name(name)
+    return any(other == symptom and needed <= faults for other, needed in map(_parse_name, known))
+
+
+def finding_of(name: str, found: Collection[str]) -> str:
+    """Return the signature under which a search counts `name`: a simpler one that it has `found`, or else `name`.
+
+    Otherwise each random mix of faults would report the same bug again.
+    """
+    _, faults = _parse_name(name)
+    if name in found or len(faults) <= MAX_DISTINCT_FAULTS:
+        return name
+    return min((other for other in found if is_covered(name, [other])), default=name)
 
 
 class Precondition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -54,7 +90,7 @@ class Precondition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     """
 
     faults: tuple[str, ...] = ()
-    """The kinds of faults that must take effect, the likeliest cause first."""
+    """The kinds of faults that must take effect, the most severe first."""
     requests: Requests = ""
     """The kind of requests that the run must include."""
     during: tuple[str, ...] = ()

@@ -16,7 +16,7 @@ from bench.checkers.waivers import LATE_LINES_S
 from bench.core.analysis.periods import fault_periods
 from bench.core.evidence import Evidence, LogLine
 from bench.core.text.phrases import without_middle
-from bench.core.timeline import RecoveryBegan, RoundEnded, Started
+from bench.core.timeline import Started
 from bench.core.verdict import CheckResult, Verdict
 from bench.runs.store import StoredRun
 
@@ -112,22 +112,18 @@ class NewLine(NamedTuple):
     nodes: list[str]
     """The node of each line with that pattern."""
     is_repeat: bool
-    """Whether the pattern has also followed a fault of an earlier round."""
+    """Whether the pattern has also followed a fault of an earlier round or test."""
     severity: int
 
 
 def _suspected_fault_s(evidence: Evidence, result: CheckResult | None, until_s: float) -> float | None:
     """Return the start of the earliest fault that may have caused `result`, or None if no fault began by `until_s`.
 
-    In a run with rounds, the faults of rounds before the failing one are ignored, unless there are no others.
+    The faults of earlier rounds and tests are ignored, unless there are no others.
     """
     periods = [period for period in fault_periods(evidence.timeline) if period.since_s <= until_s]
-    rounds = list(evidence.records(RoundEnded))
-    if result and rounds:
+    if result:
         since_s = causes_since_s(result, evidence)
-        is_in_unfinished_round = any(rounds[-1].at_s <= period.since_s <= (result.since_s or 0) for period in periods)
-        if is_in_unfinished_round and not any(evidence.records(RecoveryBegan)):
-            since_s = rounds[-1].at_s
         periods = [period for period in periods if period.until_s >= since_s] or periods
     return periods[0].since_s if periods else None
 
@@ -186,7 +182,7 @@ def _with_count(new: NewLine) -> str:
     text = f"{new.line.at_s:9.4f}  {', '.join(dict.fromkeys(new.nodes))}: {message}"
     if len(new.nodes) > 1:
         text += f" ({len(new.nodes)} like this)"
-    return f"{text} (also in an earlier round)" if new.is_repeat else text
+    return f"{text} (also after an earlier fault)" if new.is_repeat else text
 
 
 def _lines_of_process(log: Iterable[LogLine], node: str, crashed_s: float, evidence: Evidence) -> list[LogLine]:

@@ -15,7 +15,7 @@ from bench.core.analysis.periods import likely_round
 from bench.core.case import Case, Rounds
 from bench.core.coverage import Coverage, RoundResult
 from bench.core.verdict import Anomaly, CheckResult, Verdict, by_precedence, distinct_violations, signature
-from bench.core.violation import CONNECTED, ISOLATED, FailureSignature, Precondition, StoredViolation
+from bench.core.violation import CONNECTED, ISOLATED, FailureSignature, Precondition, StoredViolation, is_covered
 from bench.runs.checking import OUTCOME
 from bench.runs.outcomes import FAILED_WAIT
 from bench.runs.runner import Run
@@ -93,10 +93,13 @@ def find_in(results: Sequence[CheckResult], wanted: StoredViolation) -> CheckRes
     name = str(wanted.signature)
     violations = [result for result in by_precedence(results) if result.verdict == wanted.verdict]
     primary = [result for result in violations if not result.is_secondary] or violations
-    other_names = set(wanted.ignored) - {name}
     with_symptom = (found for found in primary if _has_symptom(found, wanted.signature))
     alike = (found for found in with_symptom if _has_cause(found, wanted.signature))
-    repeats = (found for found in alike if str(signature(found)) not in other_names)
+    repeats = (
+        found
+        for found in alike
+        if str(signature(found)) == name or not is_covered(str(signature(found)), wanted.ignored)
+    )
     return min(repeats, key=lambda result: str(signature(result)) != name, default=None)
 
 
@@ -107,7 +110,7 @@ def _has_symptom(result: CheckResult, wanted: FailureSignature) -> bool:
 
 
 def _has_cause(result: CheckResult, wanted: FailureSignature) -> bool:
-    """Return whether `result` probably has the same cause as the `wanted` failure, judging by the preceding faults."""
+    """Return whether `result` can have the same cause as the `wanted` failure: they share a place or a fault."""
     found = signature(result)
     if wanted.place in (ISOLATED, CONNECTED):
         return found.place == wanted.place
@@ -115,7 +118,7 @@ def _has_cause(result: CheckResult, wanted: FailureSignature) -> bool:
         return True
     if not found.faults:  # A wrong response may need no fault. An outage without one is a different bug.
         return result.verdict is not Verdict.OUTAGE
-    return wanted.faults[0] in found.faults and found.faults[0] in wanted.faults
+    return not set(wanted.faults).isdisjoint(found.faults)
 
 
 def with_rate(case: Case, runs: Sequence[Run]) -> Case:
@@ -254,7 +257,7 @@ class Reproduction:
 
     def _violations_of(self, run: Run) -> list[CheckResult]:
         found = distinct_violations(run.results, self._ignored)
-        return [result for result in found if str(signature(result)) not in self._ignored]
+        return [result for result in found if not is_covered(str(signature(result)), self._ignored)]
 
     @property
     def errors(self) -> list[Run]:
@@ -330,6 +333,6 @@ class Reproduction:
             if run not in self._reproduced:
                 others.update(str(signature(found)) for found in distinct_violations(run.results, self._ignored))
         for name, count in others.most_common():
-            label = "ignored" if name in self._ignored else "another violation"
+            label = "ignored" if is_covered(name, self._ignored) else "another violation"
             lines.append(f"{label}, in {count} of {counted(len(self.runs), 'attempt')}: {name}")
         return lines

@@ -44,6 +44,7 @@ from bench.core.timeline import (
 from bench.core.user_code.timeouts import TimeLimitError, time_limit
 from bench.core.user_code.tracebacks import is_raised_by_user
 from bench.core.verdict import CheckResult, Remedy, Verdict, by_precedence, combined, count_waivers, first_violation
+from bench.core.violation import is_covered
 from bench.runs import checking, store
 from bench.runs.checking import OUTCOME
 from bench.runs.manifest import RunKind
@@ -365,7 +366,7 @@ class Session:
     def _shortens_recovery(self, found: CheckResult) -> bool:
         if self._spec.is_wanted:  # The wanted violation may still follow a crash or an outage.
             return found.verdict is Verdict.INVALID
-        return str(found.signature) not in self._spec.ignored
+        return not is_covered(str(found.signature), self._spec.ignored)
 
     # The test
 

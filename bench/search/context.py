@@ -15,6 +15,7 @@ from bench.core.errors import WaitTimeoutError
 from bench.core.evidence import Evidence
 from bench.core.timeline import Overloaded, RoundEnded, RoundsPlanned, StopCause, select
 from bench.core.verdict import Anomaly, CheckResult, Verdict
+from bench.core.violation import finding_of, is_covered
 from bench.core.workload import Workload
 from bench.report.brief import early_brief
 from bench.runs.specs import LIMIT_S, RunSpec
@@ -119,14 +120,15 @@ class SearchContext:
         name = str(found.signature)
         # The recovery phase may rename an anomaly.
         may_be_ignored = found.anomaly and any(other.startswith(tuple(Anomaly)) for other in self.ignored)
-        if name in self.ignored or may_be_ignored or self.has_found(name):
+        if is_covered(name, self.ignored) or may_be_ignored or self.has_found(name):
             return
         rounds = tuple(evidence.records(RoundEnded))
         self.events.append(CaseEvent(seed, CHECKS, found.verdict, 0.0, violation=found, rounds=rounds))
         self.events.append(CaseEvent(seed, CHECKS, seconds=0.0, explanation=early_brief(folder, evidence, found)))
 
     def has_found(self, name: str) -> bool:
-        return name in self.found or any(event.signature == name for event in self.events[self.position :])
+        found = self.found | {event.signature for event in self.events[self.position :]}
+        return finding_of(name, found) in found
 
     def has_other_case(self, seed: int) -> bool:
         """Return whether this seed's case shares the machine: another has begun a round or phase since its launch."""
@@ -214,7 +216,7 @@ class SearchRoundRunner(RoundRunner):
     @property
     def _is_ignored(self) -> bool:
         names = {str(found.signature) for found in self._fail_fast.violations}
-        return bool(names and names.issubset(self._search.ignored))
+        return bool(names) and all(is_covered(name, self._search.ignored) for name in names)
 
     def _on_long_wait(self) -> None:
         self._fail_fast.check_if_due()
@@ -232,7 +234,9 @@ class SearchRoundRunner(RoundRunner):
         """Report to the search that `activity`, a round or phase, begins, or that it has ended after `seconds`."""
         search = self._search
         event = CaseEvent(self._backend.plan.seed, activity, seconds=seconds, pair=pair)
-        counting = (found for found in self._fail_fast.violations if str(found.signature) not in search.ignored)
+        counting = (
+            found for found in self._fail_fast.violations if not is_covered(str(found.signature), search.ignored)
+        )
         if worst := next(counting, None):
             event = event._replace(verdict=worst.verdict, is_known=search.has_found(str(worst.signature)))
         search.events.append(event)

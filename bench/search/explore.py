@@ -162,7 +162,7 @@ class Search:
                 self.result.save(self.runner.runs)
 
     def _add_result(self, result: CaseResult, workers: WorkerPool) -> None:
-        self.result.add(result)
+        self.result.add(result, announced=self.proven)
         self.totals.add(result)
         self._attempts[result.case.seed, result.attempt].result = result
         workers.events.extend(self._penalties(result))

@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
 
 from bench.core.verdict import Verdict
+from bench.core.violation import is_covered
 from bench.runs.runner import Run
 from bench.search.case_result import CaseResult
 from bench.search.context import RECOVERY, CaseEvent, Executions, with_events
@@ -77,7 +78,8 @@ class CaseAttempt:
         if self._has_passed:
             return []
         failures = self.result.by_signature() if self.result else []
-        ranks = [failure.result.verdict.rank for failure in failures if failure.signature not in failure.ignored]
+        counting = (failure for failure in failures if not is_covered(failure.signature, failure.ignored))
+        ranks = [failure.result.verdict.rank for failure in counting]
         return [
             event
             for event in self.events

@@ -12,7 +12,7 @@ from __future__ import annotations
 import hashlib
 import itertools
 import math
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import replace
 from pathlib import Path
 
@@ -21,6 +21,7 @@ import msgspec
 from bench.core.case import PlannedRound
 from bench.core.schedule import Schedule
 from bench.core.verdict import Verdict, worst
+from bench.core.violation import finding_of, is_covered
 from bench.runs import store
 from bench.search.case_result import CaseResult
 from bench.search.cases import SearchSpace
@@ -159,17 +160,26 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     @property
     def signatures(self) -> list[str]:
         """The failure signatures that are not ignored, the worst first."""
-        signatures = self.failures.keys() - self.ignored
+        signatures = (signature for signature in self.failures if not is_covered(signature, self.ignored))
         return sorted(signatures, key=lambda signature: (self.failures[signature].result.verdict.rank, signature))
 
+    def ignored_cases(self) -> dict[str, int]:
+        """Return the number of cases that each ignored failure signature has covered, even if 0."""
+        covered: dict[str, Ranges] = dict.fromkeys(self.ignored, ())
+        for ignored in covered:
+            for signature, seeds in self.failing_seeds.items():
+                if is_covered(signature, [ignored]):
+                    covered[ignored] = union(covered[ignored], seeds)
+        return {ignored: count(seeds) for ignored, seeds in covered.items()}
+
     def describe_ignored(self) -> list[str]:
-        """Return a line for each ignored failure signature, with the number of cases that had it, even if 0."""
-        counts = {signature: count(self.failing_seeds.get(signature, ())) for signature in self.ignored}
+        counts = self.ignored_cases()
         return [f"ignored, in {counted(cases, 'case')}: {signature}" for signature, cases in counts.items()]
 
     # Updates
 
-    def add(self, result: CaseResult) -> None:
+    def add(self, result: CaseResult, announced: Collection[str] = ()) -> None:
+        """Count a finished case. A signature that was `announced` stays its own finding, so that it gets a report."""
         seed = ranges_of([result.case.seed])
         if result.error and not self.error:
             self.error = f"in the case of seed {result.case.seed}: {result.error.reason}"
@@ -178,7 +188,11 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
             return
         for failure in result.by_signature():
             signature = failure.signature
-            candidates = (self.failures.get(signature, failure), failure)
+            if signature not in announced and not is_covered(signature, self.ignored):
+                signature = finding_of(signature, self.failures)
+            candidates = [self.failures.get(signature, failure)]
+            if signature == failure.signature:
+                candidates.append(failure)
             smallest = min(candidates, key=lambda failed: (size(failed.case), not failed.is_shrunk, failed.case.seed))
             self.failing_seeds[signature] = union(self.failing_seeds.get(signature, ()), seed)
             self.failures[signature] = smallest

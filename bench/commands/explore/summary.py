@@ -18,6 +18,7 @@ from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.commands.common.cases import run_as_json
 from bench.core.coverage import Coverage
 from bench.core.verdict import CheckResult, Verdict
+from bench.core.violation import is_covered
 from bench.report import terminal
 from bench.report.brief import ROWS, brief, height
 from bench.report.page import template
@@ -42,6 +43,8 @@ class _Finding:
     def __init__(self, search: Search, signature: str) -> None:
         self.signature = signature
         self.failure = search.result.failures[signature]
+        self.name = self.failure.signature if is_covered(signature, [self.failure.signature]) else signature
+        """The signature without the faults that shrinking has removed."""
         self.seeds = search.result.failing_seeds[signature]
         self.case_file = search.result.case_file(search.runner.runs, signature)
         self.report = str(self.failure.run.stored.report) if self.failure.run else ""
@@ -55,7 +58,7 @@ class _Finding:
         commands = [
             as_test_hint(self.failure) if run else terminal.as_test_line(str(terminal.relative_path(self.case_file)))
         ]
-        commands.append(f"to ignore: --ignore {shlex.quote(self.signature)}")
+        commands.append(f"to ignore: --ignore {shlex.quote(self.name)}")
         has_report = run is not None and run.stored.report.exists()  # A run without one cannot be explained either.
         if run and has_report and rows:
             violation = self.violation(names_round=False)
@@ -106,7 +109,7 @@ class _Finding:
         violation = self.failure.result
         return {
             "verdict": violation.verdict,
-            "name": self.signature,
+            "name": self.name,
             "cases": count(self.seeds),
             "reason": violation.reason,
             "notes": violation.notes + terminal.advice_of(violation),
@@ -177,7 +180,7 @@ class SearchReport:
         for finding in self._findings:
             seeds = counted(count(finding.seeds), "seed")
             smallest = f"the smallest case has {finding.failure.case.body.size}"
-            lines.append(f"  {finding.failure.result.verdict} {finding.signature}: {seeds}; {smallest}")
+            lines.append(f"  {finding.failure.result.verdict} {finding.name}: {seeds}; {smallest}")
             lines.append(f"    {finding.case_file_command()}")
         lines += [f"  {line}" for line in result.describe_ignored()]
         return "\n".join(lines)
@@ -188,7 +191,7 @@ class SearchReport:
         violations = []
         for finding in self._findings:
             link = urllib.parse.quote(os.path.relpath(finding.report or finding.case_file, folder))
-            violations.append((finding.signature, finding.violation(), link, finding.replay_command()))
+            violations.append((finding.name, finding.violation(), link, finding.replay_command()))
         page = template("search.html").render(
             system=self._search.space.system,
             verdict=self._result.verdict,
@@ -258,7 +261,8 @@ class SearchReport:
         It says "passed" and "failed" rather than naming verdicts, since the search's own verdict may precede it.
         """
         failed = [case for case in self._search.totals.executed if case.violation]
-        ignored = sum(all(found.signature in self._result.ignored for found in case.by_signature()) for case in failed)
+        known = self._result.ignored
+        ignored = sum(all(is_covered(found.signature, known) for found in case.by_signature()) for case in failed)
         by_result = {
             "passed": self._cases_by_verdict()[Verdict.VALID],
             "failed": len(failed) - ignored,
@@ -284,7 +288,9 @@ class SearchReport:
         return Counter(executed.result.verdict for executed in self._search.totals.executed if executed.is_decided)
 
     def as_json(self, page: Path) -> dict[str, object]:
-        counting = (failure for failure in self._search.totals.failed if failure.signature not in self._result.ignored)
+        counting = (
+            failure for failure in self._search.totals.failed if not is_covered(failure.signature, self._result.ignored)
+        )
         failed = sorted(counting, key=lambda failure: failure.result.verdict.rank)
         runs = list({failure.run.folder: failure.run for failure in failed if failure.run}.values())
         violation = None
@@ -311,7 +317,7 @@ class SearchReport:
         violations = [
             {
                 "check": finding.failure.result.check,
-                "name": finding.signature,
+                "name": finding.name,
                 "seeds": finding.seeds,
                 "file": str(finding.case_file),
             }
@@ -324,7 +330,7 @@ class SearchReport:
             "not_run": result.not_run,
             "unknown": result.unknown,
             "violations": violations,
-            "ignored": {signature: count(result.failing_seeds.get(signature, ())) for signature in result.ignored},
+            "ignored": result.ignored_cases(),
         }
 
     def _summary_as_json(self) -> dict[str, object]:

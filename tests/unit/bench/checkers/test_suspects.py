@@ -10,7 +10,7 @@ from bench.core.timeline import Record, RoundEnded, Started, Status, Triggered
 from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.report.causes import black_box_causes
 from bench.workloads.key_value.requests import Freshness, Get, Put
-from faults.kinds import AnyFault, ClockJump, Cut, FailedFsync, FullDisk, Kill, Pause, PowerLoss, Trigger
+from faults.kinds import ClockJump, Cut, FailedFsync, FullDisk, Kill, Pause, PowerLoss, Trigger
 from tests.unit.bench.records import NODES, active, in_order, links
 
 WRITE = Operation(0, "n1", Put("x", "2"), Response(Outcome.OK), 18.0, 18.1)
@@ -133,27 +133,19 @@ def test_a_loss_names_every_earlier_fault_of_its_nodes_disks() -> None:
         (Anomaly.STALE_READ, FIRST_TERM, "stale read on a connected node"),
         (Anomaly.STALE_READ, (*N3_LEADS, *N3_ISOLATED), "stale read on an isolated node"),
         (Anomaly.STALE_READ, (*FIRST_TERM, *N3_ISOLATED), "stale read on an isolated node"),
-        (Anomaly.LOST_WRITE, (*BYSTANDERS[-1:], *active(PowerLoss(("n1",)), 18.5, 19)), "lost write after power_loss"),
+        (Anomaly.LOST_WRITE, active(PowerLoss(("n1",)), 18.5, 19), "lost write after power_loss"),
+        (Anomaly.LOST_WRITE, (*active(Kill("n2"), 1, 2), *BYSTANDERS), "lost write (faults: cut, full_disk, kill)"),
     ],
 )
 def test_a_result_is_named_by_its_signature(anomaly: Anomaly, timeline: tuple[Record, ...], name: str) -> None:
     assert str(with_notes(proof(anomaly), Evidence((WRITE, READ), {}, in_order(*timeline))).signature) == name
 
 
-@pytest.mark.parametrize(
-    ("fault", "needs", "cause"),
-    [
-        (FailedFsync("n3"), (), "failed_fsync"),
-        (ClockJump("n3", 60), ("clock_jump", "cut"), "clock_jump"),
-        (Pause("n3"), ("pause", "cut"), "pause"),
-        (Pause("n3"), ("cut",), "cut"),
-    ],
-)
-def test_an_outage_is_named_after_its_rounds_own_fault(fault: AnyFault, needs: tuple[str, ...], cause: str) -> None:
-    outage = CheckResult("no writes", Verdict.OUTAGE, "", 31.0, since_s=21.0, nodes=("n3",))
-    probe = active(Cut(sources=("n2",)), 20.5)
-    timeline = in_order(*active(fault, 17, 18), *probe, RoundEnded(32, 16, PlannedRound("round"), needs=needs))
-    assert str(with_notes(outage, Evidence((READ,), {}, timeline)).signature) == f"no writes after {cause}"
+def test_a_signature_has_the_faults_from_the_round_of_the_lost_write_on() -> None:
+    rounds = [RoundEnded(until_s, since_s, PlannedRound("round")) for since_s, until_s in ((0, 9), (9, 19), (19, 21))]
+    faults = *active(PowerLoss(("n1",)), 1, 2), *active(Pause("n2"), 10, 11), *active(Kill("n3"), 19.1, 19.2)
+    found = with_notes(proof(Anomaly.LOST_WRITE), Evidence((WRITE, READ), {}, in_order(*rounds, *faults)))
+    assert str(found.signature) == "lost write (faults: kill, pause)"
 
 
 def test_a_later_proof_that_shows_a_mechanism_is_a_note_on_the_first() -> None:
@@ -163,10 +155,3 @@ def test_a_later_proof_that_shows_a_mechanism_is_a_note_on_the_first() -> None:
         ("a second finding: writes out of order: it failed",),
         (),
     ]
-
-
-@pytest.mark.parametrize(("node", "cause"), [("n2", "kill"), ("n1", "power_loss")])
-def test_a_loss_is_not_named_after_another_nodes_power_loss_before_the_write(node: str, cause: str) -> None:
-    timeline = in_order(*active(PowerLoss((node,)), 17, 17.5), *active(Kill(("n1",)), 18.5, 19))
-    found = with_notes(proof(Anomaly.LOST_WRITE), Evidence((WRITE, READ), {}, timeline))
-    assert str(found.signature) == f"lost write after {cause}"

@@ -4,7 +4,7 @@ import pytest
 
 from bench.core.case import PlannedRound
 from bench.core.evidence import Evidence, LogLine
-from bench.core.timeline import Record, RoundEnded, ScenarioEnded, Started
+from bench.core.timeline import Record, RecoveryFinished, RoundEnded, ScenarioEnded, Started
 from bench.core.verdict import CheckResult, Verdict
 from bench.report.log_excerpts import node_excerpt
 from faults.kinds import FailedFsync, Pause
@@ -67,8 +67,12 @@ def test_an_error_comes_before_elections_and_lost_connections() -> None:
 def test_an_unfinished_round_repeats_only_the_errors_of_earlier_ones() -> None:
     log = [LogLine("n3", at_s, text) for at_s in (10.5, 41) for text in ("campaigning", CAUSE.message)]
     earlier = RoundEnded(20, 5, PlannedRound("fsync"))
-    assert shown(log, earlier) == ["n3: ERROR could not append (also in an earlier round)"]
+    assert shown(log, earlier) == ["n3: ERROR could not append (also after an earlier fault)"]
 
 
 def test_the_log_ends_before_the_final_kills() -> None:
     assert shown([LogLine("n1", 60.01, "lost the connection")], ScenarioEnded(60), result=None) == []
+
+
+def test_the_excerpt_of_a_shared_cluster_begins_at_the_fault_of_the_failed_test() -> None:
+    assert shown([CAUSE, LogLine("n1", 41, "campaigning")], RecoveryFinished(20, 19)) == ["n1: campaigning"]

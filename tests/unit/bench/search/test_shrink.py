@@ -183,7 +183,7 @@ STUCK = check_result(Verdict.OUTAGE, "no writes", "", "pause", "cut")
         (check_result(Verdict.INVALID, Anomaly.LOST_OR_STALE), LOST, True),
         (STALE, check_result(Verdict.INVALID, Anomaly.STALE_READ, "on an isolated node"), False),
         (STALE, STUCK, False),
-        (STUCK, check_result(Verdict.OUTAGE, "no writes", "", "cut"), False),
+        (STUCK, check_result(Verdict.OUTAGE, "no writes", "", "cut"), True),
         (STUCK, check_result(Verdict.OUTAGE, "no writes", "", "pause"), True),
         (STUCK, check_result(Verdict.OUTAGE, "no writes", "", "full_disk"), False),
         (STUCK, check_result(Verdict.OUTAGE, "no leader", "", "pause"), False),
