@@ -22,7 +22,7 @@ PAGES = {str(file.relative_to(ROOT)): file.read_text() for pattern in PATTERNS f
 VARYING = re.compile(r"\d{8}T\d{6}Z[\w-]*|\b[0-9a-f]{12,}\b|\d+|[-=_]{3,}|(?<![\w.])/\S+")
 """IDs of runs, digests, numbers, rules as wide as the terminal, and absolute paths."""
 PROGRESS = re.compile("(exploring|shrinking|replaying)[:, ]")
-EVENT_OR_NOTE = re.compile(r" +(\d+\.\d{4} |note: )|new log lines since")
+EVENT_OR_NOTE = re.compile(r" +(\d+\.\d{4} |note: )| {10}\S|new log lines since")
 """The lines that vary between live runs. A run has new log lines only if a node happens to log something."""
 ADVICE = re.compile(r"(?<=^  \d\.) .*")
 """The text of a search's numbered advice, which depends on what the machine can do."""

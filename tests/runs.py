@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.core.case import Case, NodeSettings, PlannedRound, Rounds, Settings
+from bench.report.run_view import view_of
 from bench.runs.manifest import RunKind
 from bench.runs.runner import OnFailure, Run, open_run, run_case
 from bench.runs.specs import Requirements, spec_of
@@ -63,3 +64,10 @@ def run_round(name: str, runs: Path, *, backend: str = "live", system: str = "ko
         if run.verdict.is_violation or not missed:
             return run
     raise AssertionError(f"{name} never completed: {missed}")
+
+
+def causes_of(run: Run) -> str:
+    """Return the events that explain the run's violation, and then its reason, with one unwrapped line for each."""
+    explanation = view_of(run.stored).explanation
+    assert explanation is not None
+    return "\n".join(map(str, explanation.events))

@@ -27,7 +27,7 @@ Confidence in a verdict:
 Diagnosis:
 
 * `notes`: the events around a violation.
-* `suspects`: its likely causes, and its failure signature.
+* `suspects`: the state of the nodes that served it, and its failure signature.
 * `preconditions`: the events that another run needs to reproduce it.
 
 The checks of what clients read and write belong to their workload: see `bench.workloads`.

@@ -1,4 +1,4 @@
-"""Notes for reports on the events around a violation, such as recent faults, which may also mark it as expected."""
+"""Notes that qualify a violation, and the period in which its causes lie. The explanation lists the faults."""
 
 import math
 import re
@@ -7,13 +7,11 @@ from dataclasses import replace
 
 from bench.checkers.fault_coverage import bypass_reason
 from bench.checkers.preconditions import precondition_of
-from bench.checkers.suspects import LOSSES, OLD_READS, serving_node_notes, signature_of, without_unrelated_faults
+from bench.checkers.suspects import LOSSES, OLD_READS, serving_node_notes, signature_of
 from bench.core.analysis.periods import (
     STATUS_LAG_S,
     Period,
-    active_faults,
     cluster_fault_periods,
-    fault_periods,
     last_correct_s,
     periods_of,
     with_permanent_strands,
@@ -37,8 +35,6 @@ from bench.core.timeline import (
     StallOutcome,
     Started,
     Status,
-    Triggered,
-    UnsyncedDataLost,
 )
 from bench.core.verdict import (
     Anomaly,
@@ -49,20 +45,16 @@ from bench.core.verdict import (
     distinct_violations,
     first_violation,
 )
-from faults.kinds import Cut, DamagedFile, DiskLoss, FailedFsync, FullDisk, PowerLoss, Stop, Target
-from faults.links import Link, Mode
-from faults.phrases import describe_links, listed
+from faults.kinds import Cut, DamagedFile, DiskLoss, Stop
+from faults.links import Mode
+from faults.phrases import listed
 
 RECENT_WINDOW_S = 5.0
 """How long a fault or a log line counts as recent. Multiplied by the timeout scale."""
 HUNG_MARGIN_S = 2.0
 """A client is hung if it waits this much longer than its timeout."""
 MAX_NOTES_OF_A_KIND = 3
-MAX_FAULT_NOTES = 5
-"""The limit for notes on recent faults. A random schedule can have dozens."""
 MAX_OTHER_ANOMALIES = 2
-SIMULTANEOUS_S = 0.2
-"""Equal faults that end within this time share a note."""
 HOLD_NOTE = "a cut in the mode `hold` is not a partition: the stalled proxy still accepts connections and data"
 PROTOCOL_ANOMALIES = (
     Anomaly.TWO_LEADERS,
@@ -74,7 +66,6 @@ PROTOCOL_ANOMALIES = (
 )
 """The anomalies that reveal a protocol error, such as two leaders. The others show only the effect on clients."""
 EARLY_OUTCOMES = (StallOutcome.CUT_SHORT, StallOutcome.GAVE_UP_WITHOUT_RESTART)
-DISK_FAULTS = (PowerLoss, FailedFsync, FullDisk)
 INTERRUPTED = re.compile(r"\bEINTR\b|[Ii]nterrupted system call")
 
 
@@ -82,14 +73,9 @@ def recent_window_s(evidence: Evidence) -> float:
     return RECENT_WINDOW_S * evidence.settings.wait_factor
 
 
-def recent_faults(
-    evidence: Evidence, nodes: Collection[str], since_s: float, until_s: float, *, with_applications: bool = False
-) -> list[Period]:
-    """Return the faults of `nodes` (all, if empty) that were active in the interval or just before, latest first.
-
-    Faults of applications (programs from `cluster.spawn`) and their links count only `with_applications`.
-    """
-    periods = fault_periods(evidence.timeline) if with_applications else cluster_fault_periods(evidence)
+def recent_faults(evidence: Evidence, nodes: Collection[str], since_s: float, until_s: float) -> list[Period]:
+    """Return the faults of `nodes` (all, if empty) that were active in the interval or just before, latest first."""
+    periods = cluster_fault_periods(evidence)
     since_s -= recent_window_s(evidence) + evidence.restart_s
     faults = []
     for period in with_permanent_strands(periods):
@@ -199,14 +185,10 @@ def with_notes(result: CheckResult, evidence: Evidence) -> CheckResult:
         return result
     since_s = causes_since_s(result, evidence)
     at_s = evidence.end_s if result.at_s is None else result.at_s
-    suspects = without_unrelated_faults(result, evidence)
     notes = (
         *_known_behaviour_notes(result, evidence),
         *serving_node_notes(result, evidence),
-        *_recent_fault_notes(result, suspects, since_s, at_s)[:MAX_FAULT_NOTES],
-        *_earlier_fault_notes(result, suspects, at_s),
-        *_disk_notes(result, suspects, since_s, at_s),
-        *_event_notes(result, suspects, since_s, at_s),
+        *_node_notes(result, evidence, since_s, at_s),
         *_bench_notes(result, evidence, since_s, at_s),
         *result.notes,
     )
@@ -259,105 +241,19 @@ def _known_behaviour_notes(result: CheckResult, evidence: Evidence) -> Iterator[
         yield f"known behaviour: this system's replication is asynchronous, so a failover can {effect}"
 
 
-def _recent_fault_notes(result: CheckResult, evidence: Evidence, since_s: float, at_s: float) -> list[str]:
-    """Return notes on the faults between these times: the active ones, the last of each kind, each node's last stop."""
-    nodes = result.nodes if result.verdict is Verdict.CRASH else ()  # Any node can cause the other results.
-    began_s = at_s if result.since_s is None else result.since_s
-    recents = recent_faults(evidence, (), since_s, at_s, with_applications=result.verdict is Verdict.FAILED)
-    faults = [period for period in recents if period.until_s >= since_s]
-    notes: dict[str, str] = {}  # Notes under the key of a fault's kind exclude each other.
-    stopped: list[Target] = []
-    for period in faults:
-        if nodes and set(nodes).isdisjoint(period.nodes):
-            continue
-        targets = _targets_in_same_state(period, faults, at_s)
-        links = sorted(target for target in targets if isinstance(target, Link))
-        subject = describe_links(links) or listed(sorted(map(str, targets)))
-        verb = "were" if len(targets) > 1 else "was"
-        state = f"{subject} {verb} {period.state}"
-        gap_s = began_s - period.until_s
-        # A failed assertion ends the `with` block of its fault, which heals it at that same instant.
-        is_healed_by_failure = gap_s == 0 and result.since_s is None and not isinstance(period.fault, Stop)
-        if period.is_instant:
-            notes.setdefault(period.kind, f"at {period.since_s:.4f} {state}")
-        elif gap_s < 0 or is_healed_by_failure:
-            note = f"while {state}"
-            if period.kind not in notes:
-                notes[period.kind] = note
-            elif notes[period.kind] != note and period.until_s >= at_s:
-                notes[note] = note
-        elif not isinstance(period.fault, Stop):
-            gap = f"{gap_s:.1f} s" if round(gap_s, 1) else "just"
-            note = f"{state} until {gap} before the failure"
-            if gap_s < period.delay_s:
-                note += ", so a call or message may still have been waiting"
-            notes.setdefault(period.kind, note)
-        elif period.target not in stopped:
-            event = f"the power loss of {subject}" if isinstance(period.fault, PowerLoss) else state
-            verb = "happened" if result.since_s is None else "began"
-            notes[state] = f"it {verb} {began_s - period.since_s:.1f} s after {event}"
-            stopped += targets
-    return list(notes.values())
-
-
-def _targets_in_same_state(period: Period, faults: Sequence[Period], at_s: float) -> list[Target]:
-    """Return the nodes or links that had the same fault as `period` at the same time, to name them in one note."""
-    until_s = min(period.until_s, at_s) - SIMULTANEOUS_S
-    alike = (other for other in faults if other.state == period.state)
-    targets = (other.target for other in alike if other.since_s <= period.until_s and other.until_s >= until_s)
-    return list(dict.fromkeys(targets))
-
-
-def _earlier_fault_notes(result: CheckResult, evidence: Evidence, at_s: float) -> Iterator[str]:
-    """Yield notes on old faults that may explain a violation: those at the time of a lost write, and file damage."""
-    sent_s = last_correct_s(result, at_s)
-    if result.verdict is Verdict.INVALID and (sent_s < at_s - RECENT_WINDOW_S or result.anomaly in LOSSES):
-        still_active = active_faults(evidence, at_s)
-        ended = [line for line in active_faults(evidence, sent_s) if line not in still_active]
-        for line in ended[:MAX_NOTES_OF_A_KIND]:
-            yield f"when the request was sent at {sent_s:.4f}: {line}"
-    for period in periods_of(evidence, DiskLoss, DamagedFile):
-        if period.since_s <= at_s:
-            yield f"at {period.since_s:.4f} {period.target} was {period.state}; Raft assumes that synced data survives"
-
-
-def _disk_notes(result: CheckResult, evidence: Evidence, since_s: float, at_s: float) -> Iterator[str]:
-    """Describe the torn writes before an INVALID result and, for data loss, the disk faults before `since_s`.
-
-    Disk damage can surface much later.
-    """
-    if result.verdict is not Verdict.INVALID:
-        return
-    losses = [loss for loss in evidence.records(UnsyncedDataLost) if loss.node in result.nodes and loss.at_s <= at_s]
-    for loss in [loss for loss in losses if loss.loss.torn][-MAX_NOTES_OF_A_KIND:]:
-        yield f"in the power loss at {loss.at_s:.4f} {loss.node} {loss.phrase}"
-    for node in result.nodes if result.anomaly in LOSSES else ():
-        earlier = [period for period in periods_of(evidence, *DISK_FAULTS, node=node) if period.until_s < since_s]
-        if earlier:
-            faults = (f"{period.state} at {period.since_s:.1f}" for period in earlier)
-            yield f"earlier, {node} was {', '.join(faults)}"
-
-
-def _event_notes(result: CheckResult, evidence: Evidence, since_s: float, at_s: float) -> Iterator[str]:
-    """Yield notes on the interval's last trigger, power loss, suspicious log line, eviction and port conflict.
-
-    Events on the result's nodes take precedence.
-    """
-    losses = [record for record in evidence.records(UnsyncedDataLost) if record.loss.lost_bytes or record.loss.undone]
+def _node_notes(result: CheckResult, evidence: Evidence, since_s: float, at_s: float) -> Iterator[str]:
+    """Yield notes on what the system may not have to tolerate: lost or corrupt files, an eviction, a port conflict."""
+    damaged = {str(period.target) for period in periods_of(evidence, DiskLoss, DamagedFile) if period.since_s <= at_s}
+    if damaged:
+        yield f"the bench had damaged the files of {listed(sorted(damaged))}; Raft assumes that synced data survives"
     lines = [logged for logged in evidence.records(Logged) if not logged.panic]
-    for records, template in (
-        (list(evidence.records(Triggered)), "a fault began at {:.4f}, when {} {}"),
-        (losses, "in the power loss at {:.4f} {} {}"),
-        (lines, "at {:.4f} {} {}"),
-        (list(evidence.records(Evicted)), "at {:.4f} {} {}"),
-        (list(evidence.records(PortTaken)), "at {:.4f} {} {}"),
-    ):
+    for records in (lines, list(evidence.records(Evicted)), list(evidence.records(PortTaken))):
         earlier = [record for record in records if since_s <= record.at_s <= at_s]
         own = [record for record in earlier if record.node in result.nodes]
         relevant = own if own or result.verdict is Verdict.CRASH else earlier
         if relevant:
             last = relevant[-1]
-            yield template.format(last.at_s, last.node, last.phrase)
+            yield f"at {last.at_s:.4f} {last.node} {last.phrase}"
 
 
 def _bench_notes(result: CheckResult, evidence: Evidence, since_s: float, at_s: float) -> Iterator[str]:

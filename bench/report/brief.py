@@ -1,6 +1,7 @@
 """A run's results on one screen: their notes, as much evidence as fits, and the command that replays them.
 
-Headlines and notes are never cut, because they can weaken a verdict. The report has all that is left out.
+Headlines and notes are never cut, because they can weaken a verdict. Many faults can also exceed the screen. The report
+has all that is left out.
 """
 
 import math
@@ -17,7 +18,7 @@ from bench.core.text.events import EventKind
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import CheckResult, Verdict, signature
 from bench.report import terminal
-from bench.report.causes import Explanation, is_same_fault
+from bench.report.causes import Explanation
 from bench.report.link_lanes import link_clues
 from bench.report.log_excerpts import LINES, application_excerpts, node_excerpt, read_log
 from bench.report.run_view import RunView
@@ -58,7 +59,7 @@ def brief(view: RunView, results: Sequence[CheckResult], replay: str, rows: floa
     if explanation is not None and not is_uncut:
         shown = [_with_few_details(result, view, explanation) for result in results]
     system = terminal.system_of(view.run.manifest)
-    head = terminal.results(shown, None if view.case else view.evidence, system)
+    head = terminal.results(shown, system=system)
     head += _case(view, results[0], is_uncut=is_uncut)
     foot = [*terminal.advice(results), *_paths(view, replay)]
     clues = terminal.sections(link_clues(results, view.evidence))
@@ -148,7 +149,7 @@ def _evidence(view: RunView, result: CheckResult, explanation: Explanation | Non
 
 
 def events(explanation: Explanation, rows: float = math.inf) -> list[str]:
-    """Format the events before the violation under a heading. To fit `rows`, keep the essential, cited and latest."""
+    """Format the events before the violation under a heading. To fit `rows`, keep the essential and the latest."""
     *before, violation = explanation.events
     if explanation.result.verdict is Verdict.CRASH:  # The headline is about that exit.
         before = [
@@ -157,15 +158,8 @@ def events(explanation: Explanation, rows: float = math.inf) -> list[str]:
     if not before:
         return []
     heading = f"events before the {violation.kind.value} at {violation.at_s:.4f}, in seconds from the start"
-    kept = list(before)
-    by_importance = sorted(before, key=lambda event: event.kind is EventKind.RESPONSE)
-    droppable = [event for event in by_importance[:-1] if not event.is_essential]
-    droppable = [event for event in droppable if not is_same_fault(event, by_importance[-1])]
+    *kept, _ = replace(explanation, events=(*before, violation)).shortened(rows - 1, COLUMNS).events
     lines = replace(explanation, events=tuple(kept)).lines(COLUMNS)
-    while droppable and 1 + len(lines) > rows:
-        dropped = droppable.pop(0)
-        kept = [event for event in kept if event is not dropped and not is_same_fault(event, dropped)]
-        lines = replace(explanation, events=tuple(kept)).lines(COLUMNS)
     if len(kept) < len(before):
         heading += f" ({len(kept)} of {len(before)}; the report has all)"
     return [heading, *lines]

@@ -1,13 +1,16 @@
 """The explanation of a violation: the events of a run that led to it. Pure.
 
-A result names nodes, terms and log indexes. Also relevant are the latest term of each named node, and the term of the
-preceding leader. The explanation keeps the events of these terms and indexes, the operators' requests, and the faults
-that hit a node between two kept events.
+It always has the operations that contradict each other, and the faults and operators' requests since the cluster last
+passed its checks.
+
+With traces, it adds the events of the terms and log indexes that the result names. Also relevant are the latest term of
+each named node, and the term of the preceding leader.
 
 No single event causes a liveness violation. Its explanation also summarises the longest period without new faults.
 """
 
 import itertools
+import math
 import textwrap
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -15,8 +18,7 @@ from dataclasses import dataclass, replace
 
 from bench.checkers.liveness import RECOVERY
 from bench.checkers.notes import causes_since_s
-from bench.checkers.suspects import without_unrelated_faults
-from bench.core.analysis.periods import DECIMALS, disturbances, fault_periods
+from bench.core.analysis.periods import DECIMALS, disturbances, fault_periods, with_permanent_strands
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Operation, Outcome
 from bench.core.text import phrases
@@ -30,19 +32,21 @@ from bench.core.text.events import (
     of_probes,
     of_traces,
 )
-from bench.core.timeline import Exited, Logged, Record, ScenarioFailed, Started
+from bench.core.timeline import Exited, FaultBegan, Killed, Logged, Record, ScenarioFailed, Started
 from bench.core.verdict import CheckResult, Verdict
-from faults.kinds import Pause
-from faults.links import CLIENT
+from faults.kinds import Pause, PowerLoss
 from faults.phrases import counted, times
 
 WRAP_COLUMNS = 100
 MAX_LINES_PER_EVENT = 4
 """A longer event is cut, so that it cannot bury the others."""
+MIN_OTHER_EVENTS = 3
+"""The events, such as elections, that a shortened explanation has beside the essential ones."""
+MAX_ESSENTIAL_EVENTS = 100
+"""Beyond this, as after an hour of random faults, a shortened explanation also loses its oldest faults."""
 ELECTIONS = (EventKind.CAMPAIGN, EventKind.VOTE, EventKind.ELECTED, EventKind.STEPPED_DOWN)
 ALWAYS_SHOWN = (EventKind.DIVERGED, EventKind.OPERATOR, EventKind.SUMMARY)
-FAULT_STARTS = (EventKind.DOWN, EventKind.FAULT)
-FAULT_ENDS = (EventKind.UP, EventKind.HEALED)
+FAULTS = (EventKind.DOWN, EventKind.FAULT, EventKind.UP, EventKind.HEALED)
 ORDER = {
     EventKind.DOWN: -1,
     EventKind.CAMPAIGN: 1,
@@ -73,6 +77,21 @@ class Explanation:
         long_s = max(pauses_s, default=0.0) / 2
         first = max((position for position, pause_s in enumerate(pauses_s, 1) if pause_s >= long_s), default=0)
         return instants[first], instants[-1]
+
+    def shortened(self, rows: float, width: int = WRAP_COLUMNS) -> "Explanation":
+        """Return a copy whose causes fit into `rows`, as far as leaving out old, inessential events achieves that."""
+        if math.isinf(rows):
+            return self
+        *causes, violation = self.events
+        essential = [event for event in causes if event.is_essential]
+        others = [event for event in causes if not event.is_essential]
+        essential.sort(key=lambda event: event.kind is EventKind.RESPONSE)
+        kept = [*essential[-MAX_ESSENTIAL_EVENTS:], *others[-MIN_OTHER_EVENTS:]]
+        for event in reversed(others[:-MIN_OTHER_EVENTS]):
+            if len(replace(self, events=(*kept, event)).lines(width)) > rows:
+                break
+            kept.append(event)
+        return replace(self, events=(*(event for event in causes if event in kept), violation))
 
     def lines(self, width: int = WRAP_COLUMNS) -> list[str]:
         """Return the events as wrapped text, with the seconds since the start of the run."""
@@ -109,56 +128,63 @@ def _failed_starts(evidence: Evidence) -> Iterator[Event]:
 
 def select_causes(result: CheckResult, evidence: Evidence, events: Iterable[Event], at_s: float) -> Explanation:
     """Explain a violation at `at_s` by the faults in the evidence and the nodes' `events`."""
-    events = [*of_faults(_before_failure(evidence.timeline, at_s)), *events]
+    events = [*of_faults(_records_to_show(evidence, at_s)), *events]
     # Diverged states explain a liveness violation by themselves.
     if result.since_s is not None and all(event.kind is not EventKind.DIVERGED for event in events):
         events = _with_summary(events, evidence, result.since_s, at_s)
-    events = [*events, *of_operators(evidence.history, causes_since_s(result, evidence))]
-    events += _probes(result, evidence, at_s)
     violation = _violation_event(result, at_s)
     before = [event for event in events if event.at_s <= violation.at_s]
     if result.verdict is Verdict.CRASH:  # The violation is that exit.
         before = [event for event in before if event.kind is not EventKind.DOWN or event.at_s != at_s]
+    before += _requests(result, evidence, at_s)
     before.sort(key=lambda event: (round(event.at_s, DECIMALS), ORDER.get(event.kind, 0)))
-    before = _with_essentials(result, evidence, before, at_s)
-    kept = [*_relevant(result, before), violation]
-    # The user's own assertion is often about a client, whose faults concern no term or index.
-    outside = {CLIENT, *evidence.applications} if result.verdict is Verdict.FAILED else set()
-    selected = _with_faults(before, kept, outside)
+    selected = _relevant(result, _with_essentials(result, evidence, before))
     return Explanation(result, (*_merged(selected), violation))
 
 
 def black_box_causes(result: CheckResult, evidence: Evidence, at_s: float) -> Explanation:
-    """Explain a violation at `at_s` without node traces: by the operations it cites, and the faults around them."""
-    cited = {(client, invoked_s) for client, invoked_s, _ in result.operations}
-    events = [
-        Event(op.invoked_s, (f"client {op.client}",), phrases.operation(op), EventKind.RESPONSE)
-        for op in evidence.history
-        if (op.client, op.invoked_s) in cited and (result.since_s is None or op.invoked_s <= at_s)
-    ]
+    """Explain a violation at `at_s` without node traces: by the operations it cites, and the faults before them."""
     since_s = causes_since_s(result, evidence)
     # The log is shown by itself.
-    related = _before_failure(without_unrelated_faults(result, evidence).timeline, at_s)
-    timeline = tuple(record for record in related if not isinstance(record, Logged))
+    timeline = tuple(record for record in _records_to_show(evidence, at_s) if not isinstance(record, Logged))
     observed = [event for event in of_black_box(replace(evidence, timeline=timeline)) if event.at_s <= at_s]
-    observed.sort(key=lambda event: event.at_s)
-    observed = _with_essentials(result, evidence, observed, at_s)
-    events += (event for event in observed if event.is_essential or event.at_s >= since_s)
-    events += (event for event in of_operators(evidence.history, since_s) if event.at_s <= at_s)
-    events += _probes(result, evidence, at_s)
-    events.sort(key=lambda event: event.at_s)
-    return Explanation(result, (*_merged(events), _violation_event(result, at_s)))
+    events = sorted([*observed, *_requests(result, evidence, at_s)], key=lambda event: event.at_s)
+    events = _with_essentials(result, evidence, events)
+    selected = (event for event in events if event.is_essential or event.kind in ALWAYS_SHOWN or event.at_s >= since_s)
+    return Explanation(result, (*_merged(selected), _violation_event(result, at_s)))
 
 
-def _before_failure(records: Iterable[Record], at_s: float) -> Iterator[Record]:
-    """Yield the records until any exception at `at_s`. In virtual time, its blocks heal at that same instant."""
-    return itertools.takewhile(lambda record: record != ScenarioFailed(at_s), records)
+def _records_to_show(evidence: Evidence, at_s: float) -> Iterator[Record]:
+    """Yield the records until any exception at `at_s`. In virtual time, its blocks heal at that same instant.
+
+    The kills that make up a power loss are left out, because they would read as further faults.
+    """
+    powerless: set[object] = set()
+    for record in itertools.takewhile(lambda record: record != ScenarioFailed(at_s), evidence.timeline):
+        if isinstance(record, FaultBegan) and isinstance(record.fault, PowerLoss):
+            powerless.update(record.targets)
+        elif isinstance(record, Started):
+            powerless.discard(record.node)
+        elif isinstance(record, Killed) and record.node in powerless and not record.during_fsync:
+            continue
+        yield record
 
 
-def _probes(result: CheckResult, evidence: Evidence, at_s: float) -> Iterator[Event]:
-    """Yield the bench's probes before a violation. One of any age may have broken the test's own assertion."""
-    since_s = 0.0 if result.verdict is Verdict.FAILED else causes_since_s(result, evidence)
-    return of_probes(evidence, since_s, at_s)
+def _requests(result: CheckResult, evidence: Evidence, at_s: float) -> Iterator[Event]:
+    """Yield the operations that a violation cites, and the operators' requests and the bench's probes before it."""
+    cited = {(client, invoked_s) for client, invoked_s, _ in result.operations}
+    is_outage = result.since_s is not None  # Its requests are only examples.
+    for op in evidence.history:
+        if (op.client, op.invoked_s) in cited and (not is_outage or op.invoked_s <= at_s):
+            client = f"client {op.client}"
+            yield Event(op.invoked_s, (client,), phrases.operation(op), EventKind.RESPONSE, is_essential=not is_outage)
+    since_s = causes_since_s(result, evidence)
+    uncited = (op for op in evidence.history if (op.client, op.invoked_s) not in cited)
+    for event in of_operators(uncited, since_s):
+        if event.at_s <= at_s:
+            yield event._replace(is_essential=True)
+    # A probe of any age may have broken the test's own assertion.
+    yield from of_probes(evidence, 0.0 if result.verdict is Verdict.FAILED else since_s, at_s)
 
 
 def _violation_event(result: CheckResult, at_s: float) -> Event:
@@ -167,22 +193,22 @@ def _violation_event(result: CheckResult, at_s: float) -> Event:
     return Event(at_s + 10**-DECIMALS, result.nodes, result.reason, kind)
 
 
-def _with_essentials(result: CheckResult, evidence: Evidence, events: list[Event], at_s: float) -> list[Event]:
-    """For a failed test, mark events to always show: the last two elections, the last fault and the active ones.
+def _with_essentials(result: CheckResult, evidence: Evidence, events: Sequence[Event]) -> list[Event]:
+    """Mark the faults since the cluster last passed its checks as essential, and any that was still active then.
 
-    A wait fails only at its timeout, which can be long after them.
+    For a failed test, also mark the last two elections. A wait fails only at its timeout, which can be long after them.
     """
-    if result.verdict is not Verdict.FAILED:
-        return events
-    essential = [event for event in events if event.kind is EventKind.ELECTED][-2:]
-    for kinds in (FAULT_STARTS, FAULT_ENDS):
-        essential += [event for event in events if event.kind in kinds][-1:]
-    for period in fault_periods(evidence.timeline):
-        if period.since_s <= at_s <= period.until_s:
-            later = [event for event in events if event.kind in FAULT_STARTS and event.at_s >= period.since_s]
-            starts = [event for event in later if set(event.who).intersection(period.nodes)]
-            essential += [event for event in starts if event.at_s == starts[0].at_s]
-    return [event._replace(is_essential=event in essential) for event in events]
+    since_s = causes_since_s(result, evidence)
+    periods = with_permanent_strands(fault_periods(evidence.timeline))
+    lasting_s = {period.since_s for period in periods if period.overlaps(since_s, since_s)}
+    elections = [event for event in events if event.kind is EventKind.ELECTED]
+
+    def is_essential(event: Event) -> bool:
+        if event.kind in FAULTS:
+            return event.at_s >= since_s or event.at_s in lasting_s
+        return event.is_essential or (result.verdict is Verdict.FAILED and event in elections[-2:])
+
+    return [event._replace(is_essential=is_essential(event)) for event in events]
 
 
 def _relevant(result: CheckResult, events: Sequence[Event]) -> Iterator[Event]:
@@ -202,52 +228,17 @@ def _relevant(result: CheckResult, events: Sequence[Event]) -> Iterator[Event]:
             yield event
 
 
-def _with_faults(events: Sequence[Event], kept: Sequence[Event], outside: set[str]) -> Iterator[Event]:
-    """Yield the `kept` events, plus the faults that hit a node between that node's first and last kept event.
-
-    For a leader, that period extends until its successor is elected. All events of the clients and applications in
-    `outside` are included too.
-    """
-    kept_ids = set(map(id, kept))
-    violation = kept[-1]
-    since_s: dict[str, float] = {}
-    until_s: dict[str, float] = {}
-    faulty_since_s: dict[str, float] = {}
-    leader = ""
-    for event in (*events, violation):
-        for node in event.who:
-            if id(event) in kept_ids:
-                since_s.setdefault(node, faulty_since_s.get(node, event.at_s))
-                until_s[node] = event.at_s
-            elif event.kind in FAULT_STARTS:
-                faulty_since_s.setdefault(node, event.at_s)
-            elif event.kind in FAULT_ENDS:
-                faulty_since_s.pop(node, None)
-        if event.kind is EventKind.ELECTED and id(event) in kept_ids:
-            until_s[leader] = event.at_s
-            (leader,) = event.who
-    until_s[leader] = violation.at_s
-    faults = [event for event in events if event.kind in (*FAULT_STARTS, *FAULT_ENDS)]
-    involved = [
-        event
-        for event in faults
-        if any(since_s[node] <= event.at_s <= until_s[node] for node in event.who if node in since_s)
-    ]
-    kept_ids.update(id(event) for event in faults if any(is_same_fault(event, other) for other in involved))
-    yield from (event for event in events if id(event) in kept_ids or outside.intersection(event.who))
-
-
-def is_same_fault(event: Event, other: Event) -> bool:
-    """Return whether two events describe the same fault start or fault end. A partition produces several events."""
-    return event.at_s == other.at_s and event.kind is other.kind and event.kind in (*FAULT_STARTS, *FAULT_ENDS)
-
-
 def _merged(events: Iterable[Event]) -> Iterator[Event]:
-    """Merge consecutive events that differ only in their node and time."""
+    """Merge consecutive events that differ only in their node and time, except operations and repeated faults."""
     for _, group in itertools.groupby(events, key=lambda event: event._replace(at_s=0.0, who=(), is_essential=False)):
         similar = list(group)
-        nodes = dict.fromkeys(node for event in similar for node in event.who)
-        yield similar[0]._replace(who=tuple(nodes), is_essential=any(event.is_essential for event in similar))
+        nodes = [node for event in similar for node in event.who]
+        is_essential = any(event.is_essential for event in similar)
+        is_repeat = len(set(nodes)) < len(nodes)
+        if is_essential and (is_repeat or similar[0].kind is EventKind.RESPONSE):
+            yield from similar
+        else:
+            yield similar[0]._replace(who=tuple(dict.fromkeys(nodes)), is_essential=is_essential)
 
 
 # Liveness violations

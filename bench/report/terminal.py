@@ -71,9 +71,11 @@ def explain(run: StoredRun, *, whole: bool = False) -> str:
     others = [item for item in applicable(everything) if item not in shown]
     first = first_violation(everything)
     if system and first and first.at_s and not whole:
-        events = black_box_causes(first, evidence, first.at_s).lines()
-    else:
+        events = black_box_causes(first, evidence, first.at_s).shortened(MAX_TIMELINE_LINES).lines()
+    elif whole:
         events = event_listing.lines(evidence)
+    else:
+        events = _shortened(event_listing.lines(evidence), run)
     location = [str(run.folder)]
     if run.manifest.digest:
         location.append(f"digest {run.manifest.digest}")
@@ -87,7 +89,7 @@ def explain(run: StoredRun, *, whole: bool = False) -> str:
         "recovery checks since the last fault": [
             f"{row.state:12}{row.subject} {row.check}: {row.detail}" for row in checklist
         ],
-        "timeline, in seconds from the start": events if whole else _shortened(events, run),
+        "timeline, in seconds from the start": events,
     }
     paths = {
         "run": header(run.manifest) if whole else [],

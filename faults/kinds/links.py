@@ -272,7 +272,7 @@ class Toxic(OnLinks, frozen=True, kw_only=True):
     name: str = ""
     """With `stream`, the toxic's name in Toxiproxy."""
 
-    BEGAN = "had a toxic on the links"
+    BEGAN = "had faulty links"
     kind = "toxic"
 
     def __post_init__(self) -> None:

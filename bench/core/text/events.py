@@ -20,7 +20,7 @@ from bench.core.timeline import FaultBegan, FaultEnded, NodeRecord, Record, sele
 from faults.kinds import Cut, DiskLoss, Fault, LinkFault, PowerLoss, Stop, Strand
 from faults.kinds.base import NODE
 from faults.kinds.mechanisms import UNCOUNTED
-from faults.links import CLIENT, Link
+from faults.links import CLIENT, Link, Mode
 from faults.phrases import counted, describe_links, describe_target, listed
 
 
@@ -292,13 +292,13 @@ def of_faults(records: Iterable[Record]) -> Iterator[Event]:
     records = list(itertools.takewhile(lambda record: not isinstance(record, timeline.ScenarioEnded), records))
     yield from (event for event in of_timeline(records) if event.kind is not EventKind.OTHER)
     outside = {CLIENT, *(start.node for start in select(records, timeline.ApplicationStarted))}
-    active: dict[Link, dict[int, type[LinkFault]]] = defaultdict(dict)
+    active: dict[Link, dict[int, LinkFault]] = defaultdict(dict)
     changes = (record for record in records if isinstance(record, FaultBegan | FaultEnded))
     for at_s, group in itertools.groupby(changes, key=lambda record: record.at_s):
-        for (words, kind), links in _update_links(active, group).items():
+        for (words, detail, kind), links in _update_links(active, group).items():
             for nodes, direction, peers in _by_endpoint(links, outside):
                 phrase = ONE_WAY_CUTS.get((words, direction), words)
-                yield Event(at_s, nodes, f"{phrase} {direction} {peers}", kind)
+                yield Event(at_s, nodes, f"{phrase} {direction} {peers}{detail}", kind)
 
 
 def of_operators(history: Iterable[Operation], since_s: float = 0.0) -> Iterator[Event]:
@@ -371,35 +371,44 @@ def of_member_lists(records: Iterable[Record]) -> Iterator[Event]:
 
 
 def _update_links(
-    active: dict[Link, dict[int, type[LinkFault]]], records: Iterable[FaultBegan | FaultEnded]
-) -> dict[tuple[str, EventKind], set[Link]]:
+    active: dict[Link, dict[int, LinkFault]], records: Iterable[FaultBegan | FaultEnded]
+) -> dict[tuple[str, str, EventKind], set[Link]]:
     """Apply the records of one instant to the links' `active` faults. Return the changed links by phrase and kind."""
-    before: dict[Link, set[type[LinkFault]]] = {}
+    before: dict[Link, set[tuple[str, str]]] = {}
     was_cut = set()
-    changed: dict[tuple[str, EventKind], set[Link]] = defaultdict(set)
+    changed: dict[tuple[str, str, EventKind], set[Link]] = defaultdict(set)
     for record in records:
         links = [target for target in record.targets if isinstance(target, Link)]
         for link in links:
-            before.setdefault(link, set(active[link].values()))
+            before.setdefault(link, set(map(_words_of, active[link].values())))
             if isinstance(record, FaultBegan) and isinstance(record.fault, LinkFault):
                 if _is_irreversible(record.fault):
-                    changed[record.fault.BEGAN, EventKind.FAULT].add(link)
+                    words, detail = _words_of(record.fault)
+                    changed[words, detail, EventKind.FAULT].add(link)
                 else:
-                    active[link][record.number] = type(record.fault)
+                    active[link][record.number] = record.fault
             else:
                 ended = active[link].pop(record.number, None)
-                if ended is Cut:
+                if isinstance(ended, Cut):
                     was_cut.add(link)
     for link, earlier in before.items():
-        now = set(active[link].values())
-        for kind in now - earlier:
-            changed[kind.BEGAN, EventKind.FAULT].add(link)
-        if link in was_cut and Cut not in now:
-            words = CUT_ENDED if Cut in earlier else "lost the messages in flight"
-            changed[words, EventKind.HEALED].add(link)
+        now = set(map(_words_of, active[link].values()))
+        for words, detail in now - earlier:
+            changed[words, detail, EventKind.FAULT].add(link)
+        if link in was_cut and Cut.BEGAN not in dict(now):
+            words = CUT_ENDED if Cut.BEGAN in dict(earlier) else "lost the messages in flight"
+            changed[words, "", EventKind.HEALED].add(link)
         elif earlier and not now:
-            changed["regained healthy links", EventKind.HEALED].add(link)
+            changed["regained healthy links", "", EventKind.HEALED].add(link)
     return dict(sorted(changed.items()))
+
+
+def _words_of(fault: LinkFault) -> tuple[str, str]:
+    """Return the words before and after the peers at a fault's start, as in "had slow links", ": delayed by 9 ms"."""
+    if isinstance(fault, Cut):
+        is_plain = fault.mode is Mode.BLACKHOLE and not fault.port
+        return fault.BEGAN, "" if is_plain else f": {fault.state}"
+    return fault.BEGAN, "" if fault.IS_INSTANT else f": {fault.state}"
 
 
 def _by_endpoint(links: set[Link], outside: Collection[str]) -> Iterator[tuple[tuple[str, ...], str, str]]:

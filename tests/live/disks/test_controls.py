@@ -35,6 +35,7 @@ from faults.kinds import (
 )
 from faults.processes import wall_clock
 from tests.live.disks.store import graceful_stop, run_store, write
+from tests.runs import causes_of
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
@@ -185,7 +186,7 @@ def test_the_fault_finds_its_bug(name: str, tmp_path: Path, monkeypatch: pytest.
         monkeypatch.setattr("bench.backends.live.node.STOP_DEADLINE_S", 0.1)
     run = run_control(control, tmp_path, has_bug=True)
     assert run.verdict is control.verdict, explain(run.stored)
-    assert control.symptom in "\n".join((run.decisive.reason, *run.decisive.notes))
+    assert control.symptom in causes_of(run)
     if name == "torn write":
         assert "had a torn write: " in explain(run.stored)
         assert list(run.folder.glob("nodes/n1/power-loss-*/log"))

@@ -14,6 +14,7 @@ from bench.report.terminal import explain
 from bench.runs.runner import Run, run_case
 from faults.kinds import Kill, Pause, Trigger
 from tests.live.disks.store import describe_store, run_store, write
+from tests.runs import causes_of
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
@@ -80,7 +81,7 @@ def search(folder: Path, arguments: str, *points: str) -> Run:
 def test_crash_points_find_a_file_that_is_replaced_in_two_steps(tmp_path: Path) -> None:
     run = search(tmp_path, "--layout Renamed --bug removes_first", "remove *")
     assert run.verdict is Verdict.INVALID, explain(run.stored)
-    assert "n1 had just made the call `remove log`" in "\n".join(run.decisive.notes)
+    assert "n1 had just made the call `remove log`" in causes_of(run)
 
 
 def test_a_crash_point_that_no_node_reaches_is_unknown(tmp_path: Path) -> None:

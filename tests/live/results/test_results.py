@@ -43,7 +43,7 @@ from tests.register import (
     turn_on,
 )
 from tests.round_cases import write_rounds
-from tests.runs import run_test
+from tests.runs import causes_of, run_test
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
@@ -88,17 +88,17 @@ def segfault_on_a_full_disk(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize(
-    ("scenario", "reason", "note"),
+    ("scenario", "reason", "event"),
     [
         (panic_after_a_power_loss, "n1 logged: panic", "unsynced bytes"),
-        (segfault_on_a_full_disk, "n3 died of SIGSEGV", "while n3 was"),
+        (segfault_on_a_full_disk, "n3 died of SIGSEGV", "n3 was out of disk space"),
     ],
 )
-def test_no_disk_fault_hides_a_crash(scenario: Scenario, reason: str, note: str, tmp_path: Path) -> None:
+def test_no_disk_fault_hides_a_crash(scenario: Scenario, reason: str, event: str, tmp_path: Path) -> None:
     run = run_register(tmp_path, scenario)
     assert run.verdict == Verdict.CRASH, explain(run.stored)
     assert run.decisive.reason.startswith(reason)
-    assert note in "\n".join(run.decisive.notes + run.decisive.advice)
+    assert event in causes_of(run)
     assert result_of(run, "acknowledged_writes_survive").verdict is Verdict.VALID
 
 

@@ -298,7 +298,7 @@ def test_one_node_with_the_configuration_is_enough() -> None:
 @pytest.mark.parametrize(
     ("timeline", "expected"),
     [
-        (active(DiskLoss("n3"), 1.0, 1.0), "n3 was left with an empty disk"),
+        (active(DiskLoss("n3"), 1.0, 1.0), "the files of n3"),
         ([BenchFailed(1.0, "the bench had to restart Toxiproxy")], "the bench had to restart Toxiproxy"),
     ],
 )

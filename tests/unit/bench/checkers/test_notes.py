@@ -9,7 +9,7 @@ import pytest
 
 from bench.checkers.fault_coverage import no_bench_failure
 from bench.checkers.liveness import first_unwaived
-from bench.checkers.notes import HOLD_NOTE, with_notes
+from bench.checkers.notes import with_notes
 from bench.checkers.traces.leaderships import one_leader_at_a_time
 from bench.checkers.waivers import Outage
 from bench.cluster.cluster import Cluster
@@ -27,22 +27,17 @@ from bench.core.timeline import (
     RoundEnded,
     Status,
 )
-from bench.core.verdict import Anomaly, Check, CheckResult, OperationRef, Verdict
+from bench.core.verdict import Anomaly, Check, CheckResult, Verdict
 from bench.runs.checking import check_all
 from bench.systems.spec import SystemSpec
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.kinds import (
-    ClockJump,
     Cut,
     DamagedFile,
     DiskLoss,
     FullDisk,
     Kill,
-    Pause,
-    PowerLoss,
-    Reset,
-    Strand,
 )
 from faults.links import Mode
 from tests.runs import run_test
@@ -63,11 +58,9 @@ def notes(verdict: Verdict, *timeline: Record, reason: str = "it failed") -> str
     ("related", "note", "unrelated"),
     [
         ([STALL], "at 10.0000 Toxiproxy was restarted", [BenchFailed(60, STALL.detail)]),
-        (active(PowerLoss(("n1",)), 16, 17), "4.0 s after the power loss of n1", active(PowerLoss(("n1",)), 1, 2)),
-        (active(ClockJump("n1", 3600), 19), "while n1 was", active(ClockJump("n1", 3600), 21)),
-        (active(DiskLoss("n3"), 1, 2), "at 1.0000 n3 was left with an empty disk", active(DiskLoss("n3"), 21)),
+        (active(DiskLoss("n3"), 1, 2), "the files of n3", active(DiskLoss("n3"), 21)),
         (active(DamagedFile("n3"), 1, 2), "Raft assumes that synced data survives", active(Kill("n3"), 1, 2)),
-        ([Logged(17, "n1", "corrupt")], "corrupt", [Logged(3, "n1", "corrupt"), Logged(21, "n1", "corrupt")]),
+        ([Logged(17, "n1", "corrupt")], "corrupt", [Logged(21, "n1", "corrupt")]),
     ],
 )
 def test_only_a_related_event_is_a_note_on_a_violation(
@@ -76,12 +69,6 @@ def test_only_a_related_event_is_a_note_on_a_violation(
     for verdict in Verdict:
         assert (note in notes(verdict, *related)) is verdict.is_violation
         assert not notes(verdict, *unrelated)
-
-
-def test_the_fault_of_another_node_is_a_note_on_an_outage_but_not_on_a_crash() -> None:
-    full = active(FullDisk("leader"), 19, leader="n2")
-    assert "while n2 was" in notes(Verdict.OUTAGE, *full)
-    assert not notes(Verdict.CRASH, *full)
 
 
 def test_a_high_load_is_a_note_on_an_outage_of_that_time() -> None:
@@ -105,56 +92,23 @@ def test_the_suggested_entry_names_the_active_cut_rather_than_a_fault_of_the_pre
     assert 'fault = "cut"' in found.advice[-1]
 
 
-def test_active_faults_of_one_kind_each_have_a_note() -> None:
-    ended = active(Cut(links=links("n1->n3"), mode=Mode.REFUSE), 16, 17)
-    older = active(Cut(links=links("n2->n3"), mode=Mode.BLACKHOLE), 18)
-    newer = active(Cut(links=links("n1->n2"), mode=Mode.HOLD), 19)
-    both = "while n1->n2 was cut (hold); while n2->n3 was cut (blackhole)"
-    assert notes(Verdict.OUTAGE, *ended, *older, *newer) == f"{both}; {HOLD_NOTE}"
-
-
 @pytest.mark.parametrize(
     ("mode", "since_s", "until_s", "has_note"),
     [
         (Mode.HOLD, 19, 25, True),
         (Mode.HOLD, 17, 19, True),
-        (Mode.HOLD, 1, 2, False),
+        (Mode.HOLD, 1, 2, True),
         (Mode.HOLD, 21, 25, False),
         (Mode.BLACKHOLE, 19, 25, False),
         (Mode.REFUSE, 19, 25, False),
     ],
 )
-def test_a_violation_during_or_just_after_a_hold_says_that_this_is_no_partition(
+def test_a_violation_during_or_after_a_hold_says_that_this_is_no_partition(
     mode: Mode, since_s: float, until_s: float, has_note: bool
 ) -> None:
     cut = active(Cut(links=links("n1->n2"), mode=mode), since_s, until_s)
     for verdict in Verdict:
         assert ("not a partition" in notes(verdict, *cut)) is (has_note and verdict.is_violation)
-
-
-@pytest.mark.parametrize(("until_s", "gap"), [(19.99, "just"), (19.9, "0.1 s")])
-def test_a_cut_that_has_ended_is_noted_with_the_time_since(until_s: float, gap: str) -> None:
-    cut = active(Cut(links=links("n1->n2")), 19, until_s)
-    assert notes(Verdict.INVALID, *cut).startswith(f"n1->n2 was cut (blackhole) until {gap} before")
-
-
-def test_a_reset_is_noted_as_an_event() -> None:
-    assert notes(Verdict.OUTAGE, *active(Reset(links=links("n1->n2")), 19, 19)) == "at 19.0000 n1->n2 was reset"
-
-
-def test_a_strand_for_ever_is_noted_until_its_link_is_reset() -> None:
-    strand = active(Strand(links=links("n1->n2"), forever=True), 1, 2)
-    assert notes(Verdict.OUTAGE, *strand) == "while n1->n2 was silent until reconnected"
-    assert notes(Verdict.OUTAGE, *strand, *active(Reset(links=links("n1->n2")), 3, 3)) == ""
-
-
-def test_a_write_that_is_missed_much_later_has_the_faults_of_its_own_time() -> None:
-    pauses = in_order(*active(Pause("n1"), 1, 3), *active(Pause("n2"), 18, 19))
-    lost = CheckResult(
-        "check", Verdict.INVALID, "lost write", 20.0, operations=(OperationRef(0, 2.0), OperationRef(1, 20.0))
-    )
-    notes = with_notes(lost, Evidence((), {}, pauses)).notes
-    assert "when the request was sent at 2.0000: since 1.0000 n1 is paused" in notes
 
 
 def test_an_interrupted_system_call_is_a_note() -> None:
@@ -229,7 +183,7 @@ CHECKS: tuple[Check, ...] = (one_leader_at_a_time, acknowledged_writes_survive)
 def test_a_violation_after_a_disk_loss_stays_invalid(check: Check, loss: DiskLoss) -> None:
     (result,) = check_all([check], Evidence(HISTORY, TRACES, tuple(active(loss, 3, 3))))
     assert result.verdict is Verdict.INVALID
-    assert any(f"at 3.0000 n3 was {loss.state}" in note for note in result.notes)
+    assert any("the files of n3" in note for note in result.notes)
 
 
 @pytest.mark.parametrize(

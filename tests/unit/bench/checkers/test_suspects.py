@@ -1,4 +1,4 @@
-"""A result says what the node that served it had just done, and leaves out faults that cannot have touched it."""
+"""A result has the state of the node that served it, and a signature with the faults before it."""
 
 import pytest
 
@@ -8,9 +8,8 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.timeline import Record, RoundEnded, Started, Status, Triggered
 from bench.core.verdict import Anomaly, CheckResult, Verdict
-from bench.report.causes import black_box_causes
 from bench.workloads.key_value.requests import Freshness, Get, Put
-from faults.kinds import ClockJump, Cut, FailedFsync, FullDisk, Kill, Pause, PowerLoss, Trigger
+from faults.kinds import Cut, FullDisk, Kill, Pause, PowerLoss, Trigger
 from tests.unit.bench.records import NODES, active, in_order, links
 
 WRITE = Operation(0, "n1", Put("x", "2"), Response(Outcome.OK), 18.0, 18.1)
@@ -48,8 +47,6 @@ def notes(anomaly: Anomaly, *timeline: Record) -> tuple[str, ...]:
             (*FIRST_TERM, status(20.3, "n3", "Leader", 3)),
             "n3 became leader (term 3) at about the time of this read",
         ),
-        ((Started(0, "n3"), Started(19, "n3")), "n3 restarted 0.80 s before this read"),
-        (active(Pause("n3"), 10, 19.9), "n3 resumed from a pause during this read"),
         (FIRST_TERM, "at this read, n3 had last reported the role Follower in term 2, and n1 was the leader in term 2"),
         (
             (status(1, "n3", "Leader", 2), status(17, "n1", "Leader", 3)),
@@ -73,57 +70,8 @@ def test_an_acknowledgement_without_a_majority_is_the_first_note() -> None:
     assert note not in notes(Anomaly.LOST_WRITE, *starts, *active(Cut(links=links("n1->n2")), 17))
 
 
-def test_a_stale_read_on_a_new_leader_leaves_out_the_faults_of_other_nodes() -> None:
+def test_no_note_repeats_the_faults_of_the_explanation() -> None:
     assert notes(Anomaly.STALE_READ, *N3_LEADS, *BYSTANDERS) == ("n3 became leader (term 3) during this read",)
-    evidence = Evidence((WRITE, READ), {}, in_order(*N3_LEADS, *BYSTANDERS))
-    assert "n2" not in "".join(black_box_causes(proof(Anomaly.STALE_READ), evidence, 20).lines())
-
-
-@pytest.mark.parametrize(
-    ("anomaly", "timeline", "note"),
-    [
-        (Anomaly.STALE_READ, (*N3_LEADS, *active(FullDisk("n3"), 19)), "while n3 was"),
-        (Anomaly.STALE_READ, (*N3_LEADS, *active(ClockJump("n2", 60), 19)), "while n2 was"),
-        (Anomaly.STALE_READ, (*N3_LEADS, *active(Cut(links=links("n1->n2")), 17)), "while n1->n2 was cut"),
-        (Anomaly.STALE_READ, (*FIRST_TERM, *BYSTANDERS), "while n1->n2 was cut"),
-        (Anomaly.STALE_READ, BYSTANDERS, "while n2 was"),
-        (Anomaly.LOST_WRITE, (*N3_LEADS, *BYSTANDERS), "while n2 was"),
-    ],
-    ids=["its own", "any clock", "during the write", "of its leader", "without a leader", "a loss"],
-)
-def test_a_fault_that_can_have_touched_it_stays(anomaly: Anomaly, timeline: tuple[Record, ...], note: str) -> None:
-    assert note in "; ".join(notes(anomaly, *timeline))
-
-
-@pytest.mark.parametrize("result", [proof(Anomaly.STALE_READ), CheckResult("", Verdict.CRASH, "", 20, nodes=("n3",))])
-def test_an_isolation_is_named_with_all_its_links(result: CheckResult) -> None:
-    isolation = active(Cut(links=links("n2->n1", "n2->n3")), 19)
-    evidence = Evidence((WRITE, READ), {}, in_order(*N3_LEADS, *isolation))
-    assert "n1" in with_notes(result, evidence).notes[-1]
-
-
-def test_an_outage_leaves_out_a_fault_after_which_its_node_served_if_another_came_later() -> None:
-    outage = CheckResult("check", Verdict.OUTAGE, "no writes", 31.0, since_s=21.0, nodes=("n3",))
-    cut = active(Cut(links=links("n1->n3")), 17, 18)
-
-    def notes_on_outage(*timeline: Record) -> str:
-        return "; ".join(with_notes(outage, Evidence((READ,), {}, in_order(*timeline))).notes)
-
-    assert "n1->n3 was cut" in notes_on_outage(*cut)
-    power_loss = active(PowerLoss(("n3",)), 20.2, 20.5)
-    assert notes_on_outage(*cut, *power_loss) == "it began 0.8 s after the power loss of n3"
-
-
-def test_a_fault_that_a_failed_assertion_heals_was_active_at_the_failure() -> None:
-    failure = CheckResult("outcome", Verdict.FAILED, "assert False", at_s=20.0)
-    (note,) = with_notes(failure, Evidence((READ,), {}, in_order(*active(Pause("n1"), 19, 20)))).notes
-    assert note == "while n1 was paused"
-
-
-def test_a_loss_names_every_earlier_fault_of_its_nodes_disks() -> None:
-    earlier = (*active(FailedFsync("n1"), 1, 2), *active(FullDisk("n1"), 3, 4), *active(FullDisk("n2"), 3, 4))
-    (note,) = notes(Anomaly.LOST_WRITE, *earlier)
-    assert note == f"earlier, n1 was {FailedFsync('n1').state} at 1.0, {FullDisk('n1').state} at 3.0"
 
 
 @pytest.mark.parametrize(

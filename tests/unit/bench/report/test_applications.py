@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from bench.checkers.notes import with_notes
 from bench.core.analysis.periods import active_faults
 from bench.core.evidence import Evidence
 from bench.core.timeline import ApplicationStarted, ApplicationStopped, Killed, ScenarioEnded, Started, Status
@@ -76,7 +75,7 @@ def test_the_explanation_of_a_failed_test_has_the_events_of_applications_and_cli
 
 
 @pytest.mark.parametrize("terms", [(2, 3), (None, None)])
-def test_a_failed_test_shows_the_active_faults_and_the_leader_change_however_old(terms: tuple[int | None, ...]) -> None:
+def test_a_failed_test_shows_its_faults_and_the_leader_change_however_old(terms: tuple[int | None, ...]) -> None:
     timeline = in_order(
         Status(1, "n1", 1, "Leader", terms[0]),
         ApplicationStarted(2, "worker", "./worker"),
@@ -92,6 +91,9 @@ def test_a_failed_test_shows_the_active_faults_and_the_leader_change_however_old
     assert heading.startswith("events before the failure")
     assert [line.split(maxsplit=1)[1].partition(" in term")[0] for line in lines] == [
         "n1 reported the role Leader",
+        "worker started",
+        "n3 was paused",
+        "n3 was no longer paused",
         "worker lost the links with n1",
         "n2 reported the role Leader",
         "worker was paused",
@@ -101,12 +103,6 @@ def test_a_failed_test_shows_the_active_faults_and_the_leader_change_however_old
 
 def test_a_killed_application_is_an_active_fault() -> None:
     assert "since 3.5000 worker is killed" in active_faults(EVIDENCE, 3.7)
-
-
-@pytest.mark.parametrize("verdict", [Verdict.FAILED, Verdict.CRASH, Verdict.OUTAGE])
-def test_only_a_failed_test_gets_notes_on_the_faults_of_an_application(verdict: Verdict) -> None:
-    notes = with_notes(CheckResult("test", verdict, "", 2.7, nodes=("n1",)), EVIDENCE).notes
-    assert any("worker" in note for note in notes) == (verdict is Verdict.FAILED)
 
 
 def test_the_last_lines_of_an_application_lead_the_log_of_a_failed_test(tmp_path: Path) -> None:

@@ -2,30 +2,57 @@
 
 from __future__ import annotations
 
-from bench.core.text.events import Event, EventKind
+import pytest
+
+from bench.core.case import PlannedRound
+from bench.core.evidence import Evidence
+from bench.core.operations import Operation, Outcome, Response
+from bench.core.timeline import Killed, Record, Remark, RoundEnded
 from bench.core.verdict import CheckResult, Verdict
 from bench.report.brief import events
-from bench.report.causes import Explanation
+from bench.report.causes import MAX_ESSENTIAL_EVENTS, Explanation, explain
+from bench.workloads.key_value.requests import Get, Put
+from faults.kinds import Pause, PowerLoss, Reset, Strand
+from tests.unit.bench.records import active, in_order, links
 
-WRITE = Event(1, ("client 1",), "wrote x", EventKind.RESPONSE)
-FAULTS = [Event(at_s, ("n1",), f"was paused {at_s}", EventKind.FAULT) for at_s in range(2, 12)]
-VIOLATION = Event(12, ("n1",), "lost x", EventKind.VIOLATION)
-EXPLANATION = Explanation(CheckResult("check", Verdict.INVALID, "lost x"), (WRITE, *FAULTS, VIOLATION))
-
-
-def test_a_cut_explanation_keeps_the_cited_operation_and_counts_what_it_leaves_out() -> None:
-    heading, *lines = events(EXPLANATION, rows=3)
-    assert "(2 of 11; the report has all)" in heading
-    assert [line.split(maxsplit=1)[1] for line in lines] == ["client 1 wrote x", "n1 was paused 11"]
+WRITE = Operation(0, "n1", Put("x", "2"), Response(Outcome.OK), 20, 20.1)
+READ = Operation(1, "n1", Get("x"), Response(Outcome.OK), 900, 900.1)
+LOST = CheckResult("check", Verdict.INVALID, "lost x", 900.1).citing(WRITE, READ)
+ROUNDS = (RoundEnded(10, 0, PlannedRound("passed")), RoundEnded(901, 10, PlannedRound("failed")))
 
 
-def test_a_whole_explanation_has_every_event_but_not_the_headline() -> None:
-    text = "\n".join(events(EXPLANATION))
-    assert text.count("was paused") == len(FAULTS)
-    assert "lost x" not in text
+def explained(*records: Record, has_traces: bool = False) -> Explanation:
+    evidence = Evidence((WRITE, READ), {"n1": ()} if has_traces else {}, in_order(*ROUNDS, *records))
+    return explain(LOST, evidence, 901)
 
 
-def test_a_cut_explanation_leaves_out_a_partition_as_a_whole() -> None:
-    parts = [Event(2, (node,), "lost contact with n3, n4 and n5", EventKind.FAULT) for node in ("n1", "n2")]
-    explanation = Explanation(EXPLANATION.result, (WRITE, *parts, VIOLATION))
-    assert "lost contact" not in "".join(events(explanation, rows=3))
+def times_s(explanation: Explanation, rows: int = 1) -> list[float]:
+    _, *lines = events(explanation, rows)
+    return [float(line.split()[0]) for line in lines]
+
+
+@pytest.mark.parametrize("has_traces", [False, True])
+def test_the_shortest_explanation_has_the_operations_and_each_fault_since_the_last_checks(has_traces: bool) -> None:
+    pauses = *active(Pause("n2"), 1, 2), *active(Pause("n3"), 11, 12)
+    power_loss = *active(PowerLoss(("n1",)), 30, 31), Killed(30.1, "n1")
+    resets = *active(Reset(links=links("n2->n3")), 40, 40), *active(Reset(links=links("n2->n3")), 50, 50)
+    assert times_s(explained(*pauses, *power_loss, *resets, has_traces=has_traces)) == [11, 12, 20, 30, 40, 50, 900]
+
+
+def test_a_strand_for_ever_of_an_earlier_round_is_shown_until_its_link_is_reset() -> None:
+    strand = active(Strand(links=links("n1->n2"), forever=True), 1, 2)
+    assert times_s(explained(*strand)) == [1, 20, 900]
+    assert times_s(explained(*strand, *active(Reset(links=links("n1->n2")), 3, 3))) == [20, 900]
+
+
+def test_the_latest_other_events_fill_the_remaining_rows() -> None:
+    explanation = explained(*(Remark(at_s, f"step {at_s}") for at_s in range(30, 40)))
+    assert times_s(explanation, rows=7) == [20, 36, 37, 38, 39, 900]
+    assert "(6 of 12; the report has all)" in events(explanation, rows=7)[0]
+
+
+def test_only_the_whole_explanation_has_hundreds_of_faults() -> None:
+    explanation = explained(*(Killed(at_s, "n1") for at_s in range(100, 300)))
+    assert "\n".join(events(explanation)).count("was killed") == 200
+    assert len(times_s(explanation)) == MAX_ESSENTIAL_EVENTS
+    assert WRITE.invoked_s in times_s(explanation)

@@ -23,7 +23,6 @@ from bench.report.causes import Explanation, black_box_causes, select_causes
 from faults.kinds import (
     Cut,
     Delay,
-    Pause,
     Reset,
     Strand,
 )
@@ -132,15 +131,6 @@ def test_equal_events_and_link_cuts_are_merged() -> None:
     assert lines_of(violation(indexes=(7,)), also=saves) == ["n1, n2 and n3 were there"]
 
 
-def test_fault_is_shown_if_active_when_its_node_is_involved() -> None:
-    over = Killed(0.1, "n1"), *active(Pause("n1"), 0.1, 0.2)
-    lasting = cut(0.3)
-    assert lines_of(violation(terms=(2,)), *over, *lasting, n1=(voted(1.0, "n1"),)) == [
-        "n1 lost the links with n2",
-        "n1 stood for election in term 2",
-    ]
-
-
 def test_only_one_earlier_leadership_is_shown() -> None:
     leaderships = [record for term in (2, 3, 4) for record in (voted(term, "n1", term), led(term, term))]
     lines = lines_of(violation(terms=(4,)), n1=tuple(leaderships))
@@ -218,14 +208,14 @@ def test_instant_cut_loses_messages_in_flight() -> None:
 
 def test_healed_delay_is_not_reported_as_a_cut() -> None:
     events = list(map(str, of_faults(active(Delay(links=links("n1->n2"), latency_ms=9), 1, 2))))
-    assert events == ["n1 had slow links to n2", "n1 regained healthy links to n2"]
+    assert events == ["n1 had slow links to n2: delayed by 9 ms", "n1 regained healthy links to n2"]
 
 
 def test_no_link_recovers_at_the_end_of_a_reset_or_of_a_strand_for_ever() -> None:
     strand = active(Strand(links=links("n1->n2"), forever=True), 1, 2)
     reset = active(Reset(links=links("n1->n2")), 3, 3.001)
     events = list(map(str, of_faults(in_order(*strand, *reset))))
-    assert events == ["n1 had silent connections to n2", "n1 lost the connections to n2"]
+    assert events == ["n1 had silent connections to n2: silent until reconnected", "n1 lost the connections to n2"]
 
 
 def test_rewording_a_result_leaves_the_events_of_its_explanation_unchanged() -> None:
@@ -248,10 +238,10 @@ def test_decisive_period_is_the_final_burst() -> None:
     assert explain([], violation(indexes=(7,))).final_burst_s[0] >= 9.0
 
 
-def test_the_recent_requests_of_operators_are_among_the_events() -> None:
+def test_the_requests_of_operators_are_among_the_events() -> None:
     outcomes = {1: Outcome.OK, 27: Outcome.FAILED, 28: Outcome.FAILED, 29: Outcome.OK, 31: Outcome.OK}
     history = [Operation(0, "n1", Leave("n3"), Response(outcome), at_s, at_s) for at_s, outcome in outcomes.items()]
     evidence = Evidence(tuple(history), {}, ())
     crash = CheckResult("check", Verdict.CRASH, "n1 exited", 30, nodes=("n1",))
     for explanation in (black_box_causes(crash, evidence, 30), select_causes(crash, evidence, (), 30)):
-        assert [event.at_s for event in explanation.events if event.kind is EventKind.OPERATOR] == [27, 29]
+        assert [event.at_s for event in explanation.events if event.kind is EventKind.OPERATOR] == [1, 27, 29]

@@ -21,14 +21,12 @@ from bench.core.timeline import (
     StallOutcome,
     Started,
     Status,
-    UnsyncedDataLost,
 )
 from bench.core.verdict import CheckResult, distinct_violations
 from bench.runs.checking import check_all
 from bench.workloads.key_value import CLIENTS
 from bench.workloads.key_value.requests import Cas, Delete, Freshness, Get, Put
-from faults.disk.data_loss import DataLoss
-from faults.kinds import Cut, Pause, SlowDisk
+from faults.kinds import Cut, Pause
 from faults.links import Link
 from tests.unit.bench.records import active
 from tests.unit.bench.workloads.key_value.histories import NOT_KNOWN, at, done, linearizable_read
@@ -181,13 +179,6 @@ def test_the_check_of_durability_does_not_lead_a_stale_read() -> None:
     assert [result.check for result in results_of(STALE)] == ["linearizable"]
 
 
-def test_the_notes_leave_out_the_faults_of_earlier_rounds() -> None:
-    loss = UnsyncedDataLost(13.3, "n2", "ext4", DataLoss(1, {"log": 76}))
-    rounds = RoundEnded(28, 0, PlannedRound("first")), RoundEnded(32, 28, PlannedRound("second"))
-    (result,) = results_of(STALE, loss, rounds[0], *active(Pause("n2"), 29, 30.11), rounds[1])
-    assert ["paused" in note for note in result.notes if "n2 was" in note or "power loss" in note] == [True]
-
-
 @pytest.mark.parametrize(("exit_s", "verdicts"), [(11, ["CRASH"]), (2, ["CRASH", "OUTAGE"])])
 def test_only_a_node_that_keeps_crashing_explains_an_outage(exit_s: float, verdicts: list[str]) -> None:
     recovery = RecoveryFinished(60, 10, Stall(30, "n1 did not serve", ("n1",)), StallOutcome.RESTART_DID_NOT_HELP)
@@ -236,12 +227,6 @@ def test_an_outage_that_ends_after_a_further_fault_is_not_blamed_on_a_slow_syste
     (result,) = healthy_majority_is_available(Evidence(history, {}, timeline))
     assert "it ended only after a further fault had begun" in result.notes
     assert not result.remedies
-
-
-@pytest.mark.parametrize(("latency_ms", "is_noted"), [(100, False), (5000, True)])
-def test_a_note_says_that_a_slow_fsync_can_outlast_its_fault(latency_ms: int, is_noted: bool) -> None:
-    (result,) = results_of(STALE, *active(SlowDisk("n2", latency_ms), 27, 28))
-    assert ("may still have been waiting" in " ".join(result.notes)) == is_noted
 
 
 def test_concurrent_writes_with_one_index_are_neither_lost_nor_read_stale() -> None:
