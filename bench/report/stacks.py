@@ -30,12 +30,17 @@ def stuck_nodes(
     for result in results:
         if dumps := _dumps_of(result, evidence):
             heading = f"threads at {dumps[0].at_s:.4f} that a healthy node does not have"
-            if all(dumped.dump_reason is not DumpReason.HEALTH for dumped in evidence.records(StacksDumped)):
+            if not _healthy(evidence.records(StacksDumped)):
                 heading = f"threads at {dumps[0].at_s:.4f}, including harmless ones"
             if dumps[0].file:
                 heading += f" (all are in files such as {dumps[0].file})"
             return {heading: stack_lines(dumps, evidence.records(StacksDumped), limit)}
     return {}
+
+
+def _healthy(dumps: Iterable[StacksDumped]) -> list[StacksDumped]:
+    """Return the dumps of healthy nodes that succeeded. The bench takes none that would stop the node, as gdb does."""
+    return [dumped for dumped in dumps if dumped.dump_reason is DumpReason.HEALTH and dumped.file and dumped.stacks]
 
 
 def _dumps_of(result: CheckResult, evidence: Evidence) -> list[StacksDumped]:
@@ -60,7 +65,7 @@ def stack_lines(dumps: Sequence[StacksDumped], earlier: Iterable[StacksDumped], 
 
     The dumps of healthy nodes in `earlier` are the baseline for comparison.
     """
-    healthy_dumps = [dumped for dumped in earlier if dumped.dump_reason is DumpReason.HEALTH and dumped.file]
+    healthy_dumps = _healthy(earlier)
     counts: dict[Place, dict[str, int]] = defaultdict(dict)
     idle = set()
     for dumped in dumps:
@@ -77,7 +82,8 @@ def stack_lines(dumps: Sequence[StacksDumped], earlier: Iterable[StacksDumped], 
         lines.append(f"... {len(places) - limit} more in the report")
     lines += _missing_threads(dumps, healthy_dumps)
     if not lines and any(dumped.file and not dumped.problem for dumped in dumps):
-        lines.append("no thread is stuck: each waits for work, or is where a healthy node has one too")
+        comparison = ", or is where a healthy node has one too" if healthy_dumps else ""
+        lines.append(f"no thread is stuck: each waits for work{comparison}")
     if idle and limit is None:
         lines.append(f"waiting for work: {', '.join(sorted(idle))}")
     for problem in dict.fromkeys(dumped.problem for dumped in dumps if dumped.problem):

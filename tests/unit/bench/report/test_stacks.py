@@ -98,3 +98,9 @@ def test_a_node_is_compared_with_the_healthy_nodes_of_other_roles() -> None:
 def test_threads_that_are_still_stuck_after_the_recovery_hide_no_crowd() -> None:
     recovered = stuck(40, "n1", IDLE, Stack(WAITING.frames, WAITING.inside, 20), dump_reason=DumpReason.HEALTH)
     assert lines(OUTAGE, stuck(30, "n1", IDLE, WAITING), recovered)[0].startswith("40 threads on n1")
+
+
+def test_a_failed_dump_of_a_healthy_node_is_no_comparison() -> None:
+    failed = StacksDumped(1, "n1", DumpReason.HEALTH, problem="gdb would stop it")
+    for stack in (IDLE, WAITING):
+        assert "healthy" not in str(stuck_nodes([OUTAGE], Evidence((), {}, (failed, stuck(30, "n1", stack)))))
