@@ -23,7 +23,7 @@ from bench.core.analysis.periods import process_start_s
 from bench.core.capabilities import NOT_LIVE
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
-from bench.core.timeline import Exit, Logged, ShutDown, Started, Stopped
+from bench.core.timeline import DiskFailed, Exit, Logged, ShutDown, Started, Stopped
 from bench.core.verdict import CheckResult, Verdict, passed
 from faults.phrases import counted, times
 
@@ -93,9 +93,17 @@ def _crash(events: list[Logged | Exit], evidence: Evidence) -> CheckResult:
     entries = [Expected(log=panic.panic) for panic in panics]
     if isinstance(last, Exit) and exit_status(last) is not None:
         pattern = panics[0].panic if panics else error_pattern(exit_error(last))
-        fault = next((kind for kind in recent_fault_kinds(last, evidence) if kind not in NOT_LIVE), "")
-        entries.append(Expected(exit=exit_status(last), log=pattern, fault=fault))
+        entries.append(Expected(exit=exit_status(last), log=pattern, fault=_fault_before(last, evidence)))
     return with_expected_advice(result, evidence, *dict.fromkeys(entries))
+
+
+def _fault_before(exited: Exit, evidence: Evidence) -> str:
+    """Return the kind of the latest fault before an exit, or "". Prefer one that gave this process a disk error."""
+    started_s = process_start_s(exited, evidence)
+    errors = (error for error in evidence.records(DiskFailed) if error.node == exited.node)
+    received = {error.kind for error in errors if started_s <= error.at_s <= exited.at_s}
+    kinds = [kind for kind in recent_fault_kinds(exited, evidence) if kind not in NOT_LIVE]
+    return min(kinds, key=lambda kind: kind not in received, default="")
 
 
 def _panic_result(panics: list[Logged], last: Logged | Exit) -> CheckResult:
@@ -116,7 +124,10 @@ def _exit_result(exited: Exit) -> CheckResult:
         phrase += f"; its last logged error: {message_of(error)}"
         return _result(exited, f"{name}, {_pattern_as_text(error_pattern(error))}", phrase)
     output = exited.printed.splitlines()[-MAX_LAST_LINES:]
-    return _result(exited, name, phrase, tuple(f"last output: {message_of(line.strip())}" for line in output))
+    details = [f"last output: {message_of(line.strip())}" for line in output]
+    if details and exit_status(exited) != "hang":
+        details.append("that output has no error message, and may be unrelated to the exit")
+    return _result(exited, name, phrase, tuple(details))
 
 
 def _result(last: Logged | Exit, name: str, phrase: str, details: tuple[str, ...] = ()) -> CheckResult:

@@ -80,14 +80,17 @@ LIMIT_STEP_S = 10
 ACCESSES = (Access.WRITE, Access.LINEARIZABLE_READ)
 """The kinds of request that must make progress."""
 OUTAGES_OF_STALLS: dict[StallOutcome | None, tuple[str, str]] = {
-    StallOutcome.SERVED_AFTER_LONGER_WAIT: ("late", "{recovered} only after {seconds} s"),
+    StallOutcome.SERVED_AFTER_LONGER_WAIT: ("late", "{recovered} only after {seconds} s of the recovery phase"),
     StallOutcome.SERVED_AFTER_RESTART: (
         "only after a restart",
-        "{recovered} only after a restart of all nodes, {seconds} s after the faults",
+        "{recovered} only after a restart of all nodes, {seconds} s into the recovery phase",
     ),
-    StallOutcome.GAVE_UP_WITHOUT_RESTART: ("never", "{stuck} after {seconds} s"),
+    StallOutcome.GAVE_UP_WITHOUT_RESTART: ("never", "{stuck} after {seconds} s of the recovery phase"),
     StallOutcome.TIME_LIMIT: ("late", "{stuck} at the deadline, and the run was cut short after {seconds} s"),
-    StallOutcome.RESTART_DID_NOT_HELP: ("never", "{stuck} after {seconds} s and a restart of all nodes"),
+    StallOutcome.RESTART_DID_NOT_HELP: (
+        "never",
+        "{stuck} after {seconds} s of the recovery phase and a restart of all nodes",
+    ),
 }
 """The kind of outage and its phrase, for each outcome of a stall that is an outage."""
 WITHOUT_SOME_NODES = ("never", "{recovered} only without some nodes")
@@ -280,6 +283,11 @@ def _outage_of_recovery(ended: RecoveryFinished, stall: Stall, evidence: Evidenc
     signature = SPLIT_VIEWS if stall.is_about_views else FailureSignature("no recovery")
     result = CheckResult(RECOVERY, Verdict.OUTAGE, f"{phrase}: {stall.reason}", stall.at_s, stall.details, rule=kind)
     result = replace(result, nodes=stall.nodes, since_s=ended.since_s, signature=signature)
+    served_s = {op.node: op.completed_s for op in evidence.history if op.ok and op.completed_s <= stall.at_s}
+    silent = [node for node in stall.nodes if served_s.get(node, math.inf) < ended.since_s]
+    if silent:  # A round may have waited for these nodes long before the recovery phase.
+        silence_s = stall.at_s - max(served_s[node] for node in silent)
+        result = replace(result, notes=(f"{listed(silent)} had served no request for {silence_s:.0f} s",))
     return Outage(result, lasted_s if kind == "late" else math.inf, ended)
 
 
@@ -622,7 +630,8 @@ def _outage(
     since_s = majority.since_s
     due_s = _due_s(since_s, evidence)
     lasted_s = _awake_s(majority, evidence)
-    reason = f"{', '.join(nodes)} were up and connected, but {problem} for {lasted_s:.1f} s from {since_s:.4f}"
+    state = "were up and connected" if len(nodes) > 1 else "was up"
+    reason = f"{', '.join(nodes)} {state}, but {problem} for {lasted_s:.1f} s from {since_s:.4f}"
     active = _active_throughout(since_s, due_s, evidence)
     faults = sorted({period.kind for period in active})
     rule = f"{kind} during {listed(faults)}" if faults else kind

@@ -119,7 +119,7 @@ def _case(view: RunView, result: CheckResult, *, is_uncut: bool) -> list[str]:
     has_failed = result.verdict.is_violation
     title, *items = terminal.faults(view.case, round_of(result, rounds) if has_failed else None).splitlines()
     if has_failed and appeared_in_recovery(result, rounds):
-        title += "; the violation was detected in the recovery phase, after the last round"
+        title += "; the violation was detected after the last round"
     return [title, *(items if is_uncut else _first(items, MAX_FAULTS, "  "))]
 
 
@@ -129,7 +129,7 @@ def _paths(view: RunView, replay: str) -> list[str]:
         lines.insert(0, f"digest: {view.run.manifest.digest} (a hash of all events, equal on every replay)")
     if any(result.rule == STOPPED for result in view.results):
         option = option_name("diagnose")
-        lines.insert(0, f"the run stopped at this violation, without a recovery phase; {option} runs it to its end")
+        lines.insert(0, f"the run stopped at this violation; {option} runs it to the end of its recovery phase")
     if replay:
         lines.append(f"replay: {replay}")
     return lines

@@ -16,7 +16,7 @@ from bench.checkers.waivers import LATE_LINES_S
 from bench.core.analysis.periods import fault_periods
 from bench.core.evidence import Evidence, LogLine
 from bench.core.text.phrases import without_middle
-from bench.core.timeline import Started
+from bench.core.timeline import Ready, Started
 from bench.core.verdict import CheckResult, Verdict
 from bench.runs.store import StoredRun
 
@@ -46,7 +46,9 @@ WARNING = re.compile(
     r"(?i)warn|fail(?!over)|cannot|can t|could ?n|unable|invalid|unexpected|mismatch|missing|reject|giving up"
     r"|truncat|discard|roll(ing )?back"
 )
-UNREACHABLE = re.compile(r"(?i)connect|dial|socket|stream|broken pipe|brokenpipe|time(d )?out|deadline|unreachable")
+UNREACHABLE = re.compile(
+    r"(?i)connect|dial|socket|stream|broken ?pipe|time(d )?out|deadline|unreachable|handshake|\b(tls|ssl)\b"
+)
 """A correct node logs these errors at every cut or kill."""
 
 
@@ -93,6 +95,8 @@ def node_excerpt(log: Sequence[LogLine], evidence: Evidence, result: CheckResult
     if result and result.verdict is Verdict.CRASH and nodes.intersection(result.nodes[:1]):
         own = _lines_of_process(log, result.nodes[0], until_s, evidence)
         heading = f"the log of {result.nodes[0]} at its crash"
+        if own and own[-1].at_s < until_s - PANIC_WINDOW_S:
+            heading = f"the log of {result.nodes[0]}, which ends {until_s - own[-1].at_s:.0f} s before its crash"
         return Excerpt({heading: _around_panic(own, limit or STACK_LINES)} if own else {})
     fault_s = _suspected_fault_s(evidence, result, until_s)
     read_until_s = until_s + LATE_OUTPUT_S if until_s < evidence.end_s else until_s
@@ -102,7 +106,7 @@ def node_excerpt(log: Sequence[LogLine], evidence: Evidence, result: CheckResult
     shown = sorted(ranked[: limit or LINES], key=lambda new: new.line.at_s)
     heading = "distinct log lines" if fault_s is None else f"new log lines since the fault at {fault_s:.4f}"
     if len(shown) < len(ranked):
-        heading += f" (the {len(shown)} most severe of {len(ranked)})"
+        heading += f" ({len(shown)} of {len(ranked)}, preferring errors)"
     return Excerpt({heading: list(map(_with_count, shown))}, ranked[0].line.at_s)
 
 
@@ -141,6 +145,7 @@ def _new_lines(log: Iterable[LogLine], evidence: Evidence, fault_s: float | None
     by_pattern.pop("", None)
     since_s = fault_s or 0.0
     healthy_until_s = min([since_s, *(period.since_s for period in fault_periods(evidence.timeline))])
+    ready_s = next((ready.at_s for ready in evidence.records(Ready) if not ready.is_forming), 0.0)
     found = []
     for pattern, lines in by_pattern.items():
         later = [line for line in lines if line.at_s >= since_s]
@@ -148,6 +153,8 @@ def _new_lines(log: Iterable[LogLine], evidence: Evidence, fault_s: float | None
             continue
         is_repeat = len(later) < len(lines)
         severity = _severity(later[0].message, pattern) - 2 * is_repeat
+        if lines[0].at_s < ready_s:  # The cluster started despite this line.
+            severity = min(severity, 0)
         if severity >= 0:
             found.append(NewLine(later[0], [line.node for line in later], is_repeat, severity))
     found.sort(key=lambda new: new.line.at_s, reverse=fault_s is None)

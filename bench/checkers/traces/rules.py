@@ -237,7 +237,9 @@ def committed_entries_agree(state: TracedNode, record: TraceRecord, cluster: Clu
         return ""
     for other, (lowest, highest) in cluster.spans.items():
         if (other < term and index <= highest) or (other > term and index >= lowest):
-            return f"entries {lowest} to {highest} of term {other} are committed"
+            return (
+                f"its entry {index} is of term {term}, and entries {lowest} to {highest} of term {other} are committed"
+            )
     return ""
 
 

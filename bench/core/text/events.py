@@ -104,7 +104,7 @@ CLAUSES: Mapping[str, str] = {
     "by": " because of {by}",
     "snapshot_index": ", from a snapshot up to {snapshot_index}",
     "others": " (learners: {others})",
-    "votes": " with the votes of {votes}",
+    "votes": " after {votes} had voted for it",
     "electorate": " (voters: {electorate})",
     "earlier_vote": ", although it had voted for {earlier_vote}",
     "earlier_term": ", although it had been in term {earlier_term}",

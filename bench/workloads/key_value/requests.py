@@ -187,7 +187,10 @@ class Get(_OnKeys, frozen=True, gc=False):
         return (self.key,)
 
     def describe(self) -> str:
-        return f"{self.freshness} get {self.key}".removeprefix("stale ")
+        if self.freshness is Freshness.STALE:
+            return f"get {self.key}"
+        level = "strong" if self.freshness is Freshness.LEASE else self.freshness  # Most systems have no leases.
+        return f"{level} get {self.key}"
 
     def client_arguments(self) -> Iterable[Any]:
         return self.key, self.access is Access.LINEARIZABLE_READ

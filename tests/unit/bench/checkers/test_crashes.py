@@ -231,3 +231,10 @@ def test_a_cut_of_an_application_is_not_the_fault_that_an_entry_expects(endpoint
     records = [ApplicationStarted(0, "alice", "worker"), *active(Cut(sources=(endpoint,)), 1), Exited(2, "n2", 1)]
     (result,) = check(records, entries("expected = [{ exit = 1, fault = 'cut' }]"))
     assert result.verdict == verdict
+
+
+def test_the_suggested_entry_names_the_fault_that_gave_the_process_an_error() -> None:
+    faults = *active(FullDisk("n1"), 1, 3.5), *active(Kill("n1"), 3.9, 5)
+    timeline = in_order(Started(0, "n1"), *faults, DiskFailed(3, "n1", "full_disk"), Exited(4, "n1", -11))
+    (crash,) = no_node_crashes(Evidence((), {}, timeline))
+    assert 'fault = "full_disk"' in crash.advice[-1]

@@ -70,14 +70,14 @@ def test_election_lists_its_votes() -> None:
     lines = lines_of(
         violation(terms=(2,)), n1=(members, voted(1.0, "n1"), led(1.2)), n2=(voted(1.1, "n1"),), n3=(voted(1.3, "n1"),)
     )
-    assert lines == ["n1 became Leader in term 2 with the votes of n1 and n2 (voters: n1, n2 and n3)"]
+    assert lines == ["n1 became Leader in term 2 after n1 and n2 had voted for it (voters: n1, n2 and n3)"]
 
 
 def test_votes_for_other_candidates_are_not_counted() -> None:
     lines = lines_of(
         violation(terms=(2,)), n1=(voted(1.0, "n1"), led(1.2)), n2=(voted(1.1, "n1"),), n3=(voted(1.0, "n3"),)
     )
-    assert "n1 became Leader in term 2 with the votes of n1 and n2" in lines
+    assert "n1 became Leader in term 2 after n1 and n2 had voted for it" in lines
 
 
 def test_commits_list_new_entries_and_step_down_has_old_term() -> None:
@@ -93,7 +93,7 @@ def test_commits_list_new_entries_and_step_down_has_old_term() -> None:
 def test_only_relevant_terms_are_shown() -> None:
     trace = (voted(1.0, "n1", 2), led(1.2, 2), voted(3.0, "n1", 4), led(3.2, 4))
     assert lines_of(violation(nodes=("n2",), terms=(2,)), n1=trace) == [
-        "n1 became Leader in term 2 with the votes of n1"
+        "n1 became Leader in term 2 after n1 had voted for it"
     ]
 
 
@@ -134,7 +134,7 @@ def test_equal_events_and_link_cuts_are_merged() -> None:
 def test_only_one_earlier_leadership_is_shown() -> None:
     leaderships = [record for term in (2, 3, 4) for record in (voted(term, "n1", term), led(term, term))]
     lines = lines_of(violation(terms=(4,)), n1=tuple(leaderships))
-    assert lines == [f"n1 became Leader in term {term} with the votes of n1" for term in (3, 4)]
+    assert lines == [f"n1 became Leader in term {term} after n1 had voted for it" for term in (3, 4)]
 
 
 def test_non_voter_vote_is_not_counted() -> None:
@@ -142,7 +142,7 @@ def test_non_voter_vote_is_not_counted() -> None:
     lines = lines_of(
         violation(terms=(2,)), n1=(voted(1.1, "n3"),), n2=(voted(1.1, "n3"),), n3=(members, voted(1.0, "n3"), led(1.2))
     )
-    assert lines == ["n3 became Leader in term 2 with the votes of n1 and n2 (voters: n1 and n2)"]
+    assert lines == ["n3 became Leader in term 2 after n1 and n2 had voted for it (voters: n1 and n2)"]
 
 
 def test_restart_reports_lost_committed_entries() -> None:

@@ -4,7 +4,7 @@ import pytest
 
 from bench.core.case import PlannedRound
 from bench.core.evidence import Evidence, LogLine
-from bench.core.timeline import Record, RecoveryFinished, RoundEnded, ScenarioEnded, Started
+from bench.core.timeline import Ready, Record, RecoveryFinished, RoundEnded, ScenarioEnded, Started
 from bench.core.verdict import CheckResult, Verdict
 from bench.report.log_excerpts import node_excerpt
 from faults.kinds import FailedFsync, Pause
@@ -76,3 +76,8 @@ def test_the_log_ends_before_the_final_kills() -> None:
 
 def test_the_excerpt_of_a_shared_cluster_begins_at_the_fault_of_the_failed_test() -> None:
     assert shown([CAUSE, LogLine("n1", 41, "campaigning")], RecoveryFinished(20, 19)) == ["n1: campaigning"]
+
+
+def test_tls_noise_and_the_errors_of_a_successful_start_do_not_hide_a_warning() -> None:
+    noise = [LogLine("n1", 10.1, "ERROR running as root"), LogLine("n1", 41, "TLS handshake error: EOF")]
+    assert shown([*noise, LogLine("n3", 42, "WARN log gap")], Ready(12, 12), most=1) == ["n3: WARN log gap"]
