@@ -71,7 +71,7 @@ def _check_hits(check: str, evidence: Evidence, *, allows_chance: bool) -> Check
     faults = [(record.fault, hits) for record, hits in evidence.derive(_hits)]
     if not faults:
         return CheckResult(check, Verdict.SKIPPED, "no fault was injected")
-    faults = [(fault, hits) for fault, hits in faults if hits.missed != UNCOUNTED]
+    faults = [(fault, hits) for fault, hits in faults if hits.is_counted]
     if not faults:
         return CheckResult(check, Verdict.SKIPPED, UNCOUNTED)
     if missed := _first_miss(faults, allows_chance=allows_chance):
@@ -113,7 +113,7 @@ def rounds_with_unmet_precondition(evidence: Evidence) -> list[CheckResult]:
 
 def uncounted_faults(evidence: Evidence) -> list[CheckResult]:
     """Return a SKIPPED result for each fault whose effect could not be counted."""
-    phrases = dict.fromkeys(record.fault.phrase for record, hits in evidence.derive(_hits) if hits.missed == UNCOUNTED)
+    phrases = dict.fromkeys(record.fault.phrase for record, hits in evidence.derive(_hits) if not hits.is_counted)
     return [CheckResult(EFFECT_OF_FAULT, Verdict.SKIPPED, f"{phrase}, but {UNCOUNTED}") for phrase in phrases]
 
 
@@ -319,8 +319,8 @@ def _with_attempts(hits: Hits | None, attempts: int, began: FaultBegan) -> Hits:
     if hits.amount + attempts:
         return Hits(hits.amount + attempts, hits.unit, by_chance=True)
     outlasts_its_count = isinstance(began.fault, Strand) and began.fault.forever
-    if hits.missed == UNCOUNTED or outlasts_its_count:
-        return Hits(0, hits.unit, UNCOUNTED, by_chance=True)
+    if not hits.is_counted or outlasts_its_count:
+        return Hits(0, hits.unit, UNCOUNTED, by_chance=True, is_counted=False)
     missed = f"nothing was sent over {faulty} while it was {began.fault.state}, from {began.at_s:.4f}"
     missed += "; the fault tested nothing, so keep it active until traffic has tried to pass"
     return Hits(0, hits.unit, missed, by_chance=True)

@@ -54,7 +54,6 @@ from faults.phrases import counted, in_term, listed
 
 CHECK = "healthy_majority_is_available"
 RECOVERY = "service_recovers"
-NEVER_ENDED = "the outage lasted until the end of the run"
 SETTLING_S = 10.0
 """How long data must stay missing to count as lost: twice the time for which a busy machine or a disk can stall."""
 MIN_SILENCE_S = 4.0
@@ -644,7 +643,7 @@ def _outage(
             reason += f", while the disk of the leader {period.target} hung"
             hang_end_s = _leader_hang_end_s(period, majority, evidence)
             break
-    notes = () if has_ended else (NEVER_ENDED,)
+    notes = () if has_ended else ("the outage had not ended when the run was checked",)
     result = CheckResult(CHECK, Verdict.OUTAGE, reason, due_s, rule=rule, notes=notes, signature=signature)
     result = replace(result, nodes=nodes, since_s=since_s, operations=cite(failed))
     is_during_hang = since_s + lasted_s <= hang_end_s + evidence.settings.deadline_s

@@ -121,6 +121,8 @@ class RoundEnded(Record, frozen=True):
     """Whether a random node stood in for the leader, because the system reports none."""
     failovers_s: tuple[float, ...] = ()
     """The duration of each wait for a write after the loss of a leader."""
+    stopped_at_violation: bool = False
+    """Whether a violation, rather than a timeout or an error, kept the round from completing."""
 
     @property
     def phrase(self) -> str:

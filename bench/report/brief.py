@@ -10,7 +10,6 @@ from dataclasses import replace
 from pathlib import Path
 
 from bench import option_name
-from bench.checkers.liveness import NEVER_ENDED
 from bench.checkers.suspects import OLD_READS
 from bench.core.analysis.periods import appeared_in_recovery, round_of
 from bench.core.evidence import Evidence
@@ -72,8 +71,7 @@ def early_brief(folder: Path, evidence: Evidence, result: CheckResult) -> str:
     """Return the one-screen summary of the violation `result`, for the unfinished run in `folder`."""
     run = store.read(folder)
     view = RunView(run, evidence, (result,), None, list(read_log(run)))
-    notes = tuple("the outage is still going on" if note == NEVER_ENDED else note for note in result.notes)
-    lines = brief(view, [replace(result, notes=notes, advice=(), remedies=())], "")
+    lines = brief(view, [replace(result, advice=(), remedies=())], "")
     lines[-1] = f"the run continues, and then writes the report: {terminal.relative_path(run.report)}"
     return "\n".join(lines)
 

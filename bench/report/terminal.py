@@ -9,7 +9,7 @@ from bench import FUZZER, PROGRAM, option_name
 from bench.checkers import views
 from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.checkers.followers import followers_serve
-from bench.cluster.recovery.checklist import NEEDS_DIAGNOSIS, ChecklistRow, CheckState, recovery_checks
+from bench.cluster.recovery.checklist import ChecklistRow, CheckState, recovery_checks
 from bench.core.analysis.membership import Membership
 from bench.core.analysis.periods import active_faults, down_periods, fault_periods
 from bench.core.case import Case, Rounds
@@ -119,11 +119,11 @@ def applicable(items: Sequence[CheckResult]) -> list[CheckResult]:
 
 
 def applicable_recovery_checks(evidence: Evidence, items: Sequence[CheckResult]) -> list[ChecklistRow]:
-    """Return the recovery checklist to show. After a violation, omit skipped checks that `--diagnose` would not run."""
+    """Return the recovery checklist to show. After a violation, leave out the checks that do not apply."""
     rows = recovery_checks(evidence)
     if first_violation(items) is None:
         return rows
-    return [row for row in rows if row.state is not CheckState.SKIPPED or row.detail == NEEDS_DIAGNOSIS]
+    return [row for row in rows if row.state is not CheckState.SKIPPED]
 
 
 def system_of(manifest: Manifest) -> str:

@@ -10,7 +10,6 @@ from typing import Any, TypeVar
 from msgspec.structs import replace
 
 from bench.checkers.fault_coverage import some_fault_hit
-from bench.cluster.round_engine.runner import STOPPED_AT_VIOLATION
 from bench.core.analysis.periods import likely_round
 from bench.core.case import Case, Rounds
 from bench.core.coverage import Coverage, RoundResult
@@ -167,7 +166,7 @@ def _needs_precondition(failed: Sequence[RoundResult], *, default: bool) -> bool
     `failed` has that round's results in the runs that reproduced the bug. False if all completed without that state.
     Rounds that stopped at the violation are ignored, and `default` is returned if none remains.
     """
-    executions = [result for result in failed if result.ended.missed != STOPPED_AT_VIOLATION]
+    executions = [result for result in failed if not result.ended.stopped_at_violation]
     return any(result.ended.missed or not result.unmet_precondition for result in executions) if executions else default
 
 

@@ -47,6 +47,8 @@ class Skipped(NamedTuple):
     weight: int = 1
     is_in_config: bool = False
     """Whether the system config alone is the cause."""
+    is_chosen: bool = True
+    """False for a round that the search's options leave out."""
 
 
 class Change(NamedTuple):

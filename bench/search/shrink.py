@@ -13,7 +13,6 @@ from contextlib import closing
 
 from msgspec.structs import replace
 
-from bench.cluster.round_engine.runner import STOPPED_AT_VIOLATION
 from bench.core import steps
 from bench.core.analysis.periods import likely_round
 from bench.core.case import Case, LoadSize, PlannedRound, Rounds, Settings
@@ -135,7 +134,7 @@ def _is_sound(repeat: CaseResult, found: CaseResult) -> bool:
         missed_before = {ended.round.name for ended in found.coverage.rounds if ended.missed}
         executed = repeat.coverage.rounds
         return any(
-            ended.missed in ("", STOPPED_AT_VIOLATION) or ended.round.name in missed_before for ended in executed
+            not ended.missed or ended.stopped_at_violation or ended.round.name in missed_before for ended in executed
         )
     outcomes = (result for result in repeat.finished_run.results if result.check == OUTCOME)
     return all(outcome.verdict is Verdict.VALID or outcome.rule == STOPPED for outcome in outcomes)

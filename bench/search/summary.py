@@ -103,7 +103,7 @@ class SearchSummary:
         are_most_chosen = 2 * len(chosen) > len(self._known_rounds)
         by_reason: dict[str, list[str]] = {}
         for skip in self.skips:
-            is_one_of_many = skip.kind == "round" and skip.reason == NOT_CHOSEN and not are_most_chosen
+            is_one_of_many = not skip.is_chosen and not are_most_chosen
             by_reason.setdefault(skip.reason, []).append("all other rounds" if is_one_of_many else skip.name)
         return {", ".join(dict.fromkeys(names)): reason for reason, names in by_reason.items()}
 
@@ -178,7 +178,8 @@ class SearchSummary:
                 yield skip
             else:
                 is_default = known.weight > 0 and known.minimum <= largest_size
-                yield Skipped(name, NOT_CHOSEN, CHOOSE_ALL if is_default else "", "round", known.weight)
+                change = CHOOSE_ALL if is_default else ""
+                yield Skipped(name, NOT_CHOSEN, change, "round", known.weight, is_chosen=False)
 
     def _skipped_setups(self) -> Iterator[Skipped]:
         """Yield a `Skipped` for each item that needs a different workload, system config or disk model."""

@@ -240,9 +240,12 @@ class SystemDefinition(abc.ABC):
         With `or_tested`, a name without a version installs the tested one, unless the programs are on PATH.
         """
 
-    def installation(self, progress: ReportStep) -> str:
-        """Install the system if necessary, and describe it for `doctor`. Raises UserError if it cannot run here."""
-        return "built in"
+    def installation(self, progress: ReportStep) -> tuple[str, bool]:
+        """Install the system if necessary. Raises UserError if it cannot run here.
+
+        Returns its description for `doctor`, and whether the bench could check its programs and their version.
+        """
+        return "built in", True
 
     def find_version(self) -> str:
         """Return the version of the nodes' program, or "" if it is unknown."""

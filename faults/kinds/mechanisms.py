@@ -26,6 +26,8 @@ class Hits(NamedTuple):
     """Why the fault could not have had its effect, and what to change. Empty if it could."""
     by_chance: bool = False
     """Whether the fault had no effect only because nothing happened meanwhile, as is normal in a random schedule."""
+    is_counted: bool = True
+    """False if the fault may have affected traffic that `amount` lacks."""
 
 
 class Launch(NamedTuple):

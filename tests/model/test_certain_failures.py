@@ -90,7 +90,6 @@ def test_a_failure_is_explained_once_while_its_test_runs(scenario: Scenario, ver
     ((delay_s, text),) = announced
     assert delay_s < 1.5
     assert text.startswith(verdict)
-    assert "until the end of the run" not in text
 
 
 def test_the_explanation_of_a_failure_shows_the_probes(tmp_path: Path) -> None:

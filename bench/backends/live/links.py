@@ -264,7 +264,7 @@ class LiveLinks(Links):
                 if amount := sum(affected[link] for link in some):
                     return Hits(amount, "connection")
             if may_have_hit(some):
-                return Hits(0, units[0], UNCOUNTED, by_chance=True)
+                return Hits(0, units[0], UNCOUNTED, by_chance=True, is_counted=False)
             return Hits(0, units[0])
 
         return hits

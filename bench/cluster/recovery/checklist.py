@@ -65,6 +65,8 @@ class CheckState(StrEnum):
     INCONCLUSIVE = "inconclusive"
     SKIPPED = "skipped"
     """The check does not apply to this system or this kind of run."""
+    OMITTED = "omitted"
+    """The check applies, but a run that has already failed makes it only for a diagnosis."""
 
 
 class ChecklistRow(NamedTuple):
@@ -95,7 +97,6 @@ STOP_CAUSES = {
 }
 BY_DESIGN = 'if it never serves, list it in `learners` of [status], or add served_by = "leader"'
 LIST_LIVE_MEMBERS = "let `members` return only the nodes that count as alive, or wait with `wait_until_dropped`"
-NEEDS_DIAGNOSIS = "the run had already failed, so the recovery phase paused no nodes"
 NEEDS_PAUSE = "this check must pause other nodes; the system config or the case leaves that out"
 REPORT_IT = "the recovery phase omitted this step, which is a bug in the bench; please report it"
 
@@ -182,7 +183,7 @@ class RecoveryChecklist:
         resumed_s = max((bare.at_s for bare in self._evidence.records(timeline.BareMajority)), default=-math.inf)
         if resumed_s < self.since_s or "leader" not in self._began.lacks:
             return ()
-        if any(self._write(node)[0] not in (CheckState.MET, CheckState.SKIPPED) for node in self.servers):
+        if any(self._write(node)[0] in (CheckState.REFUSED, CheckState.INCONCLUSIVE) for node in self.servers):
             return ()  # Further pauses follow.
         return self._workload.unread(self._evidence, tuple(self.servers), resumed_s)
 
@@ -313,6 +314,8 @@ class RecoveryChecklist:
         # Any other response proves nothing about this node, which may have forwarded the request.
         if why := self._why_no_bare_majority(node):
             return CheckState.SKIPPED, why
+        if self._began.is_short:
+            return CheckState.OMITTED, "the run had already failed, so the recovery phase paused no nodes"
         return self._write_on_bare_majority(node)
 
     def _why_no_bare_majority(self, node: str) -> str:
@@ -329,8 +332,6 @@ class RecoveryChecklist:
             return "with this workload, the check needs `leader` in the system config"
         if self._expects_outage_at_pause():
             return "a pause of other nodes could cause an outage that `expected` declares"
-        if self._began.is_short:
-            return NEEDS_DIAGNOSIS
         return NEEDS_PAUSE if "pause" in lacks else ""
 
     def _expects_outage_at_pause(self) -> bool:
@@ -554,7 +555,7 @@ def recovery_checks_pass(evidence: Evidence) -> list[CheckResult]:
     *_, ended = evidence.records(RecoveryFinished)
     refused = [row for row in rows if row.state is CheckState.REFUSED]
     inconclusive = [row for row in rows if row.state is CheckState.INCONCLUSIVE]
-    skipped = [row for row in rows if row.state is CheckState.SKIPPED]
+    skipped = [row for row in rows if row.state in (CheckState.SKIPPED, CheckState.OMITTED)]
     has_served = any(row.state is CheckState.MET and row.check in SERVICE_CHECKS for row in rows)
     if ended.stall and ended.outcome is timeline.StallOutcome.NO_MAJORITY:
         result = CheckResult(CHECK, Verdict.UNKNOWN, f"{ended.stall.reason}; stop fewer nodes")

@@ -69,6 +69,8 @@ class RoundRunner:
         self._recovery = RecoveryPhase(self._backend, cluster.injector, workload)
         self._tried_points = defaultdict[str, Counter[str]](Counter)
         """`CrashPoints.tried`, by the name of the round."""
+        self._stops_at_violation = False
+        """`RoundEnded.stopped_at_violation` of the current round, if it were to end now."""
         self.why_not_serving = ""
         """Why the cluster can run no further round, or ""."""
         if self._backend.state.is_forming:  # The first round starts the nodes.
@@ -189,6 +191,7 @@ class RoundRunner:
         context = RoundContext(cluster, planned, round_.declared_needs, self._tried_points[planned.name])
         cluster.annotate(f"the round `{planned.pair}` begins")
         problem = STOPPED_AT_VIOLATION
+        self._stops_at_violation = True
         self._fail_fast.open_round = lambda: self._end_record(context, problem)
         try:
             with self._backend.processes.supervised():
@@ -227,6 +230,8 @@ class RoundRunner:
                 round_.run(cluster, context)
         except BaseException as raised:
             error = without_pytest(raised)
+            is_refused = isinstance(error, UnsupportedError) and self._fail_fast.has_failed
+            self._stops_at_violation = is_refused or isinstance(raised, FailFastError)
             if isinstance(error, ViolationError) or not isinstance(error, Exception):
                 raise
             if failed := _assertion_before(raised):
@@ -236,6 +241,7 @@ class RoundRunner:
                 return problem
             self._record_failure(context, error)
             raise
+        self._stops_at_violation = False
         return ""
 
     def _record_failure(self, context: RoundContext, error: Exception) -> None:
@@ -254,6 +260,7 @@ class RoundRunner:
             needs=tuple(sorted(context.needs)),
             has_stand_in=context.has_stand_in,
             failovers_s=tuple(context.failovers_s),
+            stopped_at_violation=self._stops_at_violation,
         )
 
     def _heal_and_wait(self, name: str, began_s: float, *, is_short: bool) -> None:

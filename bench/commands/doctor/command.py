@@ -34,6 +34,7 @@ class Prerequisite(NamedTuple):
     item: str
     ok: bool
     detail: str
+    is_checked: bool = True
 
 
 @click.command("doctor", epilog=f"Example: {PROGRAM} doctor --system mydb.toml")
@@ -91,7 +92,7 @@ def _check_prerequisites(system: SystemSpec | None) -> tuple[list[Prerequisite],
 
 
 def _cells(row: Prerequisite, missing_colour: str) -> tuple[str, str, str]:
-    if row.detail.startswith("not checked"):
+    if not row.is_checked:
         mark = "?"
     elif row.ok:
         mark = "[green]ok[/]"
@@ -108,12 +109,14 @@ def _probe(item: str, find: Callable[[], object]) -> Prerequisite:
 
 
 def _system(system: SystemSpec, *, or_tested: bool = False) -> Prerequisite:
-    def find() -> str:
+    item = f"system {system}"
+    try:
         with shown_progress(f"looking for {system}") as show:
             system.definition.fetch(show, or_tested=or_tested)
-            return system.definition.installation(show)
-
-    return _probe(f"system {system}", find)
+            detail, is_checked = system.definition.installation(show)
+    except UserError as error:
+        return Prerequisite(item, False, str(error))
+    return Prerequisite(item, True, detail, is_checked)
 
 
 def _toxiproxy() -> object:

@@ -19,7 +19,6 @@ from bench.core.text import phrases
 from bench.core.timeline import FaultBegan, FaultEnded, NodeRecord, Record, select
 from faults.kinds import Cut, DiskLoss, Fault, LinkFault, PowerLoss, Stop, Strand
 from faults.kinds.base import NODE
-from faults.kinds.mechanisms import UNCOUNTED
 from faults.links import CLIENT, Link, Mode
 from faults.phrases import counted, describe_links, describe_target, listed
 
@@ -189,7 +188,7 @@ def _of_fault(record: FaultBegan | FaultEnded, began: FaultBegan) -> Iterator[Ev
         return  # One event shows it, and only the record of its end has the hits.
     state = fault.state if is_start or _is_irreversible(fault) else f"no longer {fault.state}"
     hits = record.hits if isinstance(record, FaultEnded) else None
-    if hits and hits.unit != NODE and hits.missed != UNCOUNTED:
+    if hits and hits.unit != NODE and hits.is_counted:
         state += f"; that had affected {counted(hits.amount, hits.unit)}"
     if isinstance(fault, LinkFault):
         links = describe_links(link for link in record.targets if isinstance(link, Link))

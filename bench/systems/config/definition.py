@@ -300,29 +300,32 @@ class Definition(SystemDefinition):
         first_key = next(iter(problems))
         return self.at(first_key, f"{', and '.join(problems.values())}; {advice}".rstrip("; "))
 
-    def installation(self, progress: ReportStep) -> str:
+    def installation(self, progress: ReportStep) -> tuple[str, bool]:
         self.fetch(progress)
         if self.config.refuses_root and os.geteuid() == 0:
             raise self.error_at("refuses_root", "this system does not work as root; run the bench as another user")
-        found = self._found_programs()
+        found, is_checked = self._found_programs()
         oldest = self.config.oldest_version
         if not oldest:
-            return found
+            return found, is_checked
         version = self.find_version()
         if not version_numbers(version):
-            return f"not checked: its version is unknown, and must be {oldest} or newer; {found}"
+            return f"not checked: its version is unknown, and must be {oldest} or newer; {found}", False
         if (*version_numbers(version), 0, 0) < version_numbers(oldest)[:2]:
             problem = f"version {version} is too old: this system config is untested before {oldest}; use a newer one"
             raise self.error_at("oldest_version", problem)
-        return f"{found}, version {version}"
+        return f"{found}, version {version}", is_checked
 
-    def _found_programs(self) -> str:
+    def _found_programs(self) -> tuple[str, bool]:
         if self.config.probe:
-            return "found by the system config's probe"
+            return "found by the system config's probe", True
         programs = dict.fromkeys(self.release.programs())
         if programs and not any(LAUNCHER.fullmatch(Path(program).name) for program in programs):
-            return ", ".join(programs)
-        return "not checked: the command does not name the system's own program; add `probe` to the system config"
+            return ", ".join(programs), True
+        return (
+            "not checked: the command does not name the system's own program; add `probe` to the system config",
+            False,
+        )
 
     def find_version(self) -> str:
         return self.release.find_version()

@@ -481,7 +481,7 @@ def test_an_outage_names_the_later_ones() -> None:
 
 def test_an_outage_that_never_ended_is_not_said_to_have_ended() -> None:
     result = check_history(requests(), *active(Pause("n3"), 1, 25))
-    assert result.notes == ("the outage lasted until the end of the run",)
+    assert result.notes == ("the outage had not ended when the run was checked",)
     assert not result.advice
     assert not result.remedies
 

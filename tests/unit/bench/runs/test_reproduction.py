@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from bench.cluster.round_engine.runner import STOPPED_AT_VIOLATION
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.coverage import Coverage, RoundResult
 from bench.core.steps import Inject, Steps
@@ -33,9 +32,12 @@ KEPT = StoredViolation(
 CASE = Case(body=Rounds(rounds=(PlannedRound("r"),)))
 
 
-def run(*results: CheckResult, missed: str = "", is_seen: bool = True, passes: int = 1) -> Run:
+def run(*results: CheckResult, missed: str = "", is_seen: bool = True, passes: int = 1, stopped: bool = False) -> Run:
     observations = (("a node lags", is_seen),)
-    rounds = tuple(RoundEnded(at_s + 1, at_s, PlannedRound("r"), missed, (), observations) for at_s in range(passes))
+    rounds = tuple(
+        RoundEnded(at_s + 1, at_s, PlannedRound("r"), missed, (), observations, stopped_at_violation=stopped)
+        for at_s in range(passes)
+    )
     coverage = Coverage(rounds=rounds, results=tuple(map(RoundResult, rounds)))
     return Run(Path(), (CheckResult("outcome", Verdict.VALID, ""), *results), 0, None, coverage)
 
@@ -192,7 +194,7 @@ def test_an_attempt_whose_repetitions_another_violation_has_ended_shows_no_fix()
 
 def test_a_fix_need_not_reach_a_state_that_the_failure_has_not_reached() -> None:
     found = CASE.with_violation(stored_violation(STUCK, run(STUCK, is_seen=False).coverage))
-    smallest = with_rate(found.with_body(nodes=1), [run(STUCK, missed=STOPPED_AT_VIOLATION)] * 6)
+    smallest = with_rate(found.with_body(nodes=1), [run(STUCK, missed="it stopped", stopped=True)] * 6)
     reproduction = Reproduction(smallest.shrunk_from(found))
     list(reproduction.run_attempts(lambda _: run(is_seen=False)))
     assert reproduction.outcome is ReplayOutcome.FIXED

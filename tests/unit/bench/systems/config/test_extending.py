@@ -84,7 +84,7 @@ def test_a_version_before_the_oldest_is_refused(version: str, is_too_old: bool, 
         with pytest.raises(UserError, match="too old"):
             definition.installation(print)
     else:
-        assert definition.installation(print).endswith(f"version {version}")
+        assert definition.installation(print)[0].endswith(f"version {version}")
 
 
 def test_root_is_refused_if_the_system_refuses_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -46,7 +46,7 @@ def test_the_tested_version_is_installed_only_on_request_and_then_found(manager:
         system().fetch(print)
     system().fetch(print, or_tested=True)
     assert system().find_version() == "1.2"
-    assert system().installation(print) == f"{cached_folders()[0]}/bin/mydb"
+    assert system().installation(print)[0] == f"{cached_folders()[0]}/bin/mydb"
 
 
 def test_a_program_on_path_comes_before_the_tested_version(tmp_path: Path) -> None:
@@ -55,7 +55,7 @@ def test_a_program_on_path_comes_before_the_tested_version(tmp_path: Path) -> No
     add_program("mydb")
     definition = system()
     definition.fetch(print, or_tested=True)
-    assert definition.installation(print) == f"{tmp_path}/mydb"
+    assert definition.installation(print)[0] == f"{tmp_path}/mydb"
 
 
 def test_one_message_names_the_library_the_program_and_the_package_manager() -> None:
@@ -104,7 +104,7 @@ def test_the_stock_build_is_no_fallback_for_a_program_of_the_user(program: str) 
 
 def test_an_earlier_patch_release_of_the_oldest_series_is_accepted() -> None:
     add_program("mydb")
-    assert system(CONFIG + 'version = "3.8.0"\noldest_version = "3.8.4"').installation(print).endswith("3.8.0")
+    assert system(CONFIG + 'version = "3.8.0"\noldest_version = "3.8.4"').installation(print)[0].endswith("3.8.0")
 
 
 @pytest.mark.parametrize("name", sorted(SHIPPED.keys() - {"konsul-go"}))
