@@ -28,7 +28,7 @@ FULL_DISK_EVERY = 4
 With five nodes reconnecting during a partition, intercepted writes were slow enough to cause an outage.
 """
 START_ROUND_EVERY = 4
-"""One case in this many begins with a startup round. Seed 0 starts normally, to expose setup mistakes."""
+"""One case in this many begins with a startup round."""
 WRITERS = (6, 6, 12, 32)
 VALUE_BYTES = (0, 600, 5000)
 """Choices for `LoadSize.value_bytes`. The larger values span a disk's sector and a page."""
@@ -132,6 +132,10 @@ class SearchSpace(NamedTuple):
         """
         rest = range(seed, seed - seed % FULL_DISK_EVERY + FULL_DISK_EVERY)
         return [other for other in rest if self._size_of(other) == min(self.sizes)] == [seed]
+
+    def starts_under_fault(self, seed: int) -> bool:
+        """Return whether this seed's case injects a fault before its nodes have started."""
+        return any(spec.place == "start" for spec in _with_one_start(seed, self.rounds))
 
     def case_of(self, seed: int) -> Case:
         rng = random.Random(f"{seed}/life")  # Another text would give every seed another case.

@@ -19,6 +19,7 @@ from bench.core.violation import finding_of, is_covered
 from bench.core.workload import Workload
 from bench.report.brief import early_brief
 from bench.runs.specs import LIMIT_S, RunSpec
+from bench.search.selection import OPENING_ROUNDS
 from faults.unpatched import time
 
 CHECKS = "the checks"
@@ -151,6 +152,8 @@ class SearchRoundRunner(RoundRunner):
         self._report(planned.name, pair=planned.pair if planned.modifier else "")
         since_s = self._cluster.now_s
         missed = super().run(planned, round_)
+        if planned.name in OPENING_ROUNDS:  # A later check would let the next round add its faults to the finding.
+            self._fail_fast.check()
         # A finding already incurs a time penalty. Adding the outage's duration would starve the round.
         has_stalled = bool(missed) and self._verdict is Verdict.OUTAGE
         self._report(planned.name, 0.0 if has_stalled else self._cluster.now_s - since_s)

@@ -1,5 +1,6 @@
 """Random search: runs the case of each seed on any `concurrent.futures` executor."""
 
+import itertools
 import math
 import time
 from collections import defaultdict
@@ -201,7 +202,7 @@ class Search:
         while waiting or running:
             capacity = workers.capacity(len(running))
             while waiting and len(running) < capacity:
-                seed, _ = waiting[0]
+                seed = self._next_seed(waiting)
                 waiting = difference(waiting, ranges_of([seed]))
                 run_case = self._case_function(workers, ends_at)
                 future = workers.executor.submit(run_seed, code_digest(), seed, self.space, run_case)
@@ -227,6 +228,14 @@ class Search:
             has_result = self.totals.returned or self.proven
             if left_s < -grace_s and has_result and not self.activities.is_verdict_pending():
                 return
+
+    def _next_seed(self, waiting: Ranges) -> int:
+        """Return the lowest seed, but begin a search with a cluster that starts normally, to expose setup mistakes."""
+        lowest, _ = waiting[0]
+        if self.totals.submitted:
+            return lowest
+        nearest = itertools.islice((seed for first, last in waiting for seed in range(first, last + 1)), 2)
+        return min(nearest, key=self.space.starts_under_fault)
 
     def _case_function(self, workers: WorkerPool, ends_at: float) -> Callable[[Case], CaseResult]:
         """Return the function that runs the next case on a worker, with a snapshot of the search's progress."""

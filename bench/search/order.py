@@ -1,6 +1,7 @@
-"""The order in which a search runs its rounds: breadth first, and then each for its share of the time.
+"""The order in which a search runs its rounds: the simplest first, then every family, then each for its share.
 
-Each round family first runs without a modifier. Later runs usually get a modifier that is new to the round.
+A bug that one fault reveals should be reported with one fault, so the `OPENING_ROUNDS` come first. Each round family
+then runs without a modifier. Later runs usually get a modifier that is new to the round.
 
 A case begins with a list of the rounds that it can run, and chooses the next one when the last has ended. The choice
 depends on what all cases have run so far, so the run stores the rounds that it has run, and those replay.
@@ -14,8 +15,9 @@ from typing import get_args
 
 from bench.cluster.round_engine.modifiers import MODIFIERS, Place
 from bench.core.case import PlannedRound, Rounds
+from bench.scenarios.rounds.random_faults import overlapping_faults
 from bench.search.context import Executions
-from bench.search.selection import FAULT_NAMES, RoundSpec, modifiers_of
+from bench.search.selection import FAULT_NAMES, OPENING_ROUNDS, RoundSpec, modifiers_of
 
 RUN_COST_S = 3.0
 """A fixed cost added to each run, about a round's mean duration. Without it, short rounds would dominate."""
@@ -24,6 +26,8 @@ NEW_FAMILY_WEIGHT = 4
 """The minimum weights of a round with an untried kind of fault or request, and of an untried family."""
 EARLY_RUNS = 2
 """A round runs at most this often until every family (a round with all its variants) has run once."""
+ROUNDS_BEFORE_OVERLAP = 10
+"""The number of different rounds that begin before `overlapping_faults`, whose findings are the hardest to read."""
 JITTER = 0.5
 """The random increase of a round's cost, as a fraction, so that different seeds give different orders."""
 MIN_NODES = 3
@@ -74,9 +78,15 @@ class Order:
         yield from run_best("last")
 
     def _choose(self, candidates: Sequence[RoundSpec], so_far: Executions, rng: random.Random) -> RoundSpec | None:
-        """Return the candidate with the least run time `so_far` relative to its weight, with some jitter, or None."""
+        """Return the next opening round, or else the candidate with the least run time for its weight, or None."""
         executions = Counter({name: number for name, (number, _) in so_far.items()})
+        untried = {spec.name: spec for spec in candidates if not executions[spec.name]}
+        for name in OPENING_ROUNDS:
+            if name in untried:
+                return untried[name]
         executed = [spec for spec in self.rounds if executions[spec.name]]
+        if len(executed) < ROUNDS_BEFORE_OVERLAP and untried.keys() - {overlapping_faults.__name__}:
+            candidates = [spec for spec in candidates if spec.name != overlapping_faults.__name__]
         families = {spec.family for spec in executed}
         faults = {need for spec in executed for need in spec.needs}
         if any(spec.family not in families for spec in candidates):

@@ -22,6 +22,23 @@ DAY_S = 86_400
 """A clock jump that exceeds most leases, sessions and expiry times."""
 
 
+@fault_round(needs=lambda fault: [fault], each={"fault": ["cut", "kill", "pause"]})
+def leader_fails(cluster: Cluster, context: RoundContext, fault: str) -> None:
+    """Cut off, kill or pause the leader, write under its successor, and read on all nodes.
+
+    This finds the bugs that need only one fault, so a search begins with it.
+    """
+    old = context.choose_leader()
+    if fault == "cut":
+        cluster.network.isolate(old)
+        context.wait_for_failover(old)
+    else:
+        cluster.begin(Kill(old) if fault == "kill" else Pause(old))
+        cluster.wait_for_writes(1, on=cluster.others(old))
+    read_on_replaced_leader(cluster, context, old)
+    context.load.read_on(cluster.others(old))
+
+
 @fault_round(
     needs=lambda fault: ["cut", fault],
     each={"fault": ["cut", "pause"]},

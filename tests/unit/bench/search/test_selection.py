@@ -111,6 +111,19 @@ def test_every_fault_comes_early_and_every_family_before_a_third_run(first_seed:
     assert {ROUNDS[name].family for name in names[:third_run]} == {ROUNDS[name].family for name in names}
 
 
+@pytest.mark.parametrize("first_seed", [0, 1234, 9000])
+def test_a_search_begins_without_a_fault_then_has_single_faults_and_soon_overlaps_them(first_seed: int) -> None:
+    (names,) = searched(space_of(), first_seed, cases=1)
+    assert [faults_of([ROUNDS[name]]) for name in names[:5]] == [[], ["cut"], ["kill"], ["power_loss"], ["pause"]]
+    assert "overlapping_faults" not in names[:10]
+    assert "overlapping_faults" in names
+
+
+def test_overlapping_faults_keep_their_share_of_a_long_search() -> None:
+    names = [name for case in searched(space_of(), 9000, cases=30) for name in case]
+    assert names.count("overlapping_faults") > len(names) / 10
+
+
 def test_a_slow_round_is_run_less_often() -> None:
     space = space_of()._replace(rounds=tuple(spec for spec in space_of().rounds if spec.family == "failed_fsync"))
     search = SearchContext(order=Order(space.rounds), earlier={"failed_fsync[leader]": (1, 100.0)})

@@ -250,6 +250,14 @@ class FourRounds(CaseRunner):
         return CaseResult.of(case, Run(self.runs, (PASSED,), 1, None, Coverage(rounds=tuple(executed))))
 
 
+def test_the_first_cluster_of_a_search_starts_without_a_fault(tmp_path: Path) -> None:
+    space = SearchSpace(system=SystemSpec.parse("etcd")).with_rounds(ROUNDS.values())
+    workers = this_process()
+    list(Search(space, FourRounds(tmp_path), ((9001, 9002),)).run(workers))
+    first_rounds = [(event.seed, event.activity) for event in workers.events[::4]]
+    assert first_rounds == [(9002, "contention"), (9001, "start_in_partition")]
+
+
 def test_a_resumed_search_goes_on_with_other_rounds(tmp_path: Path) -> None:
     space = SearchSpace(system=SystemSpec.parse("etcd")).with_rounds(ROUNDS.values(), nodes=3)
     executed: list[str] = []

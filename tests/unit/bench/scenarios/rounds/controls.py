@@ -49,6 +49,7 @@ CONTROLS = {
     "weakest_majority[failed_fsync]": Control("ack_before_fsync"),
     "power_loss": Control("ack_before_fsync"),
     "empty_voter": Control(None),  # Raft itself does not survive this round.
+    "leader_fails[cut]": Control("ack_on_append"),
     "lagging_follower[bandwidth]": Control("erase_on_stale_append"),
     "leaders_take_turns": Control("stamp_new_term"),
     "conflicting_tails": Control("wal_resurrect", needs_invariants=True),
