@@ -74,6 +74,12 @@ def two_panics(cluster, context):
     cluster.timeline.record(Logged(cluster.now_s, context.choose_leader(), "panic: full", panic="panic: full"))
     panic(cluster, context, "ends")
 
+@fault_round(needs=["kill", "pause"])
+def pause_after_panic(cluster, context):
+    """Inject another fault when a crash is certain."""
+    panic(cluster, context, "ends")
+    cluster.begin(Pause(context.choose_leader()))
+
 @fault_round(needs=["pause"], place="last")
 def once(cluster, context):
     """Make the shortest case that a search can have."""

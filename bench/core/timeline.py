@@ -88,6 +88,8 @@ class StopCause(StrEnum):
     """A round has raised an error, which is then the run's outcome."""
     INVALID = "invalid"
     """The run is already INVALID, so the recovery phase skips its restart of all nodes."""
+    VIOLATION = "violation"
+    """A case of a search has proven a violation, such as a crash, so it skips that restart too."""
     IGNORED = "ignored"
     """The run hit an ignored failure. If the cluster is not serving, the recovery phase is skipped."""
 

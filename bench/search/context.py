@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from bench.cluster.cluster import Cluster
 from bench.cluster.round_engine.fault_round import Round
-from bench.cluster.round_engine.runner import RoundRunner
+from bench.cluster.round_engine.runner import STOPPED_AT_VIOLATION, RoundRunner
 from bench.core.case import LoadSize, PlannedRound, Rounds
 from bench.core.errors import WaitTimeoutError
 from bench.core.evidence import Evidence
@@ -140,7 +140,7 @@ class SearchContext:
 
 
 class SearchRoundRunner(RoundRunner):
-    """A runner for the fault rounds that a search picks. It reports progress, and stops at an ignored failure."""
+    """A runner for the rounds that a search picks. It reports progress, and injects nothing after a violation."""
 
     def __init__(self, cluster: Cluster, workload: Workload, size: LoadSize, search: SearchContext) -> None:
         self._search = search
@@ -151,7 +151,12 @@ class SearchRoundRunner(RoundRunner):
     def run(self, planned: PlannedRound, round_: Round) -> str:
         self._report(planned.name, pair=planned.pair if planned.modifier else "")
         since_s = self._cluster.now_s
-        missed = super().run(planned, round_)
+        injector = self._cluster.injector
+        injector.why_refusing = lambda: STOPPED_AT_VIOLATION if self._fail_fast.has_failed else ""
+        try:
+            missed = super().run(planned, round_)
+        finally:
+            injector.why_refusing = str  # The recovery phase may have to stop a damaged node.
         if planned.name in OPENING_ROUNDS:  # A later check would let the next round add its faults to the finding.
             self._fail_fast.check()
         # A finding already incurs a time penalty. Adding the outage's duration would starve the round.
@@ -200,7 +205,7 @@ class SearchRoundRunner(RoundRunner):
     def _should_stop(self, is_incomplete: bool, /) -> bool:
         # An outage that made this round time out would do the same to the next ones.
         is_blocked = is_incomplete and self._verdict is Verdict.OUTAGE
-        return super()._should_stop(is_incomplete) or is_blocked or self._is_ignored
+        return super()._should_stop(is_incomplete) or self._fail_fast.has_failed or is_blocked or self._is_ignored
 
     def _shortens_heal_wait(self, is_incomplete: bool) -> bool:
         # If the round has already waited in vain without any fault, the recovery phase proves that outage sooner.
@@ -209,12 +214,20 @@ class SearchRoundRunner(RoundRunner):
 
     def _end_case(self, why_skipped: str) -> None:
         self._report(RECOVERY)
-        if self._verdict is Verdict.INVALID or not self._is_ignored:
+        has_failed = self._fail_fast.has_failed
+        if self._verdict is Verdict.INVALID or not (has_failed or self._is_ignored):
             super()._end_case(why_skipped)
             return
-        self._record_stop(f"the run was already {self._verdict}", StopCause.IGNORED)
-        if not self.why_not_serving:
+        cause = StopCause.VIOLATION if has_failed else StopCause.IGNORED
+        self._record_stop(f"the run was already {self._verdict}", cause)
+        if has_failed or not self.why_not_serving:
             self._recovery.run()
+
+    def _restart_all(self) -> None:
+        if self._fail_fast.has_failed:
+            self._record_stop(f"the run was already {self._verdict}", StopCause.VIOLATION)
+        else:
+            super()._restart_all()
 
     @property
     def _is_ignored(self) -> bool:

@@ -14,7 +14,7 @@ import msgspec
 
 from bench.cluster.backend.protocol import Backend, Watch, with_same_role
 from bench.core.analysis.membership import MemberState
-from bench.core.errors import NoSuchNodeError, WaitTimeoutError
+from bench.core.errors import NoSuchNodeError, UnsupportedError, WaitTimeoutError
 from bench.core.status import members_of
 from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded, ScenarioEnded, ScenarioFailed, select
 from faults.disk.file_syscalls import FileSyscall
@@ -79,6 +79,8 @@ class Injector:
         self._lock = threading.Lock()
         self.hit_wait_s = 0.0
         """The limit of `await_first_hit`. Rounds have none, because their timing matters."""
+        self.why_refusing: Callable[[], str] = str
+        """Returns why no further fault may begin, or "". A new fault then raises UnsupportedError with that text."""
         self.keep_on_failure = KeepOnFailure(self._note_error)
 
     def _note_error(self, error: BaseException) -> bool:
@@ -190,6 +192,7 @@ class Injector:
 
         The end of the block waits up to `wait_s` for the fault's trigger.
         """
+        self._require_permission()
         injection = self._begin(fault, resolve or self.resolve)
         with self.keep_on_failure.guard_block(lambda: self._end(injection, None)):
             yield injection.targets
@@ -204,6 +207,7 @@ class Injector:
         On those targets, it replaces a fault of the same class from an earlier `begin`. If `must_hit` is false, the
         fault is not reported as missed when it affects nothing.
         """
+        self._require_permission()
         injection = self._begin(fault, self.resolve)
         if not must_hit:
             injection.handle = Handle(injection.handle.end, lambda _: None)
@@ -357,7 +361,7 @@ class Injector:
         def accepts(node: str, event: FileSyscall | str) -> bool:
             if isinstance(event, FileSyscall) and len(seen_calls) < MAX_CALLS_SHOWN:
                 seen_calls[event.pattern] = None
-            return node in watched and trigger.matches(event)
+            return node in watched and trigger.matches(event) and not self.why_refusing()
 
         def fire(node: str) -> None:
             untriggered = msgspec.structs.replace(fault, on=None)
@@ -398,6 +402,10 @@ class Injector:
             finally:
                 now_s = self._backend.now_s
                 self._backend.timeline.record(FaultEnded(now_s, injection.number, ending, hits, now_s - since_s))
+
+    def _require_permission(self) -> None:
+        if reason := self.why_refusing():
+            raise UnsupportedError(reason)
 
     def _require_minority(self, node: str) -> None:
         backend = self._backend

@@ -93,6 +93,7 @@ ADVICE = {
 STOP_CAUSES = {
     timeline.StopCause.ERROR: "the error of a round",
     timeline.StopCause.INVALID: "an INVALID",
+    timeline.StopCause.VIOLATION: "a violation",
     timeline.StopCause.IGNORED: "an ignored failure",
 }
 BY_DESIGN = 'if it never serves, list it in `learners` of [status], or add served_by = "leader"'

@@ -175,9 +175,12 @@ class RoundRunner:
         is_in_service = self._recovery.run(precedes_restart=can_restart)
         if is_in_service and can_restart:
             self._fail_fast.check()
-            self._cluster.annotate("restarting all nodes, to read again what is on their disks")
-            self._cluster.begin(Kill(tuple(self._backend.membership().members)))
-            self._recovery.run()
+            self._restart_all()
+
+    def _restart_all(self) -> None:
+        self._cluster.annotate("restarting all nodes, to read again what is on their disks")
+        self._cluster.begin(Kill(tuple(self._backend.membership().members)))
+        self._recovery.run()
 
     # One round
 

@@ -90,6 +90,15 @@ def test_a_panic_is_reported_during_a_long_wait_only_if_its_process_has_ended(pr
     assert reported(search)[: len(expected)] == expected
 
 
+@pytest.mark.parametrize("name", ["panic[ends]", "pause_after_panic"])
+def test_a_case_injects_nothing_after_a_proven_violation_but_reads_its_data_back(name: str, tmp_path: Path) -> None:
+    run = run_once(SearchContext(as_listed), tmp_path, name, "harmless")
+    assert run.coverage.injected == {"kill": 1}
+    assert len(run.coverage.rounds) == 1
+    assert [result.verdict for result in run.results if result.verdict.is_failure] == [Verdict.CRASH]
+    assert outcomes(run) == [None]
+
+
 def test_a_search_that_is_overdue_awaits_a_round_with_an_uncertain_violation(tmp_path: Path) -> None:
     search = SearchContext(as_listed, ends_at=0)
     run_once(search, tmp_path, "panic[runs_on]")
