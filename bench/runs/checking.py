@@ -19,7 +19,7 @@ from bench.checkers.notes import with_notes, with_other_anomalies, with_secondar
 from bench.checkers.stalls import service_resumes_during_faults
 from bench.checkers.unrecorded import unless_explained, with_advice_on_requests, with_note_on_blocks
 from bench.core.analysis.other_clients import UnrecordedWrites
-from bench.core.analysis.periods import fault_periods
+from bench.core.analysis.periods import fault_periods, last_correct_s
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
 from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded
@@ -103,9 +103,31 @@ def check_all(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck | No
         *without_data,
         *_results_of(SKIP_NOTICES, evidence, run),
     ]
-    noted = [with_notes(result, evidence) for result in results]
+    noted = [with_notes(result, evidence) for result in _with_earliest_first(results, evidence)]
     linked = [unless_client_error(result, evidence) for result in with_secondary_outage(noted, evidence)]
     return tuple(with_unread_data(with_other_anomalies(linked), evidence))
+
+
+def _with_earliest_first(results: Sequence[CheckResult], evidence: Evidence) -> Sequence[CheckResult]:
+    """Return the results, in which the earliest INVALID is not `is_secondary` if all others describe later events.
+
+    A stale read is often the first sign of a lost write. It is a violation of its own if that write was still intact
+    afterwards, and went missing only after another fault.
+    """
+    invalid = [result for result in results if result.verdict is Verdict.INVALID]
+    earliest = min(invalid, key=lambda result: math.inf if result.at_s is None else result.at_s, default=None)
+    if earliest is None or earliest.at_s is None:
+        return results
+    at_s = earliest.at_s
+    next_fault_s = min((began.at_s for began in evidence.records(FaultBegan) if began.at_s > at_s), default=math.inf)
+
+    def is_later_event(other: CheckResult) -> bool:
+        return other.at_s is not None and other.at_s > next_fault_s and last_correct_s(other, other.at_s) > at_s
+
+    primary = [result for result in invalid if not result.is_secondary]
+    if primary and all(map(is_later_event, primary)):
+        return [replace(result, is_secondary=False) if result is earliest else result for result in results]
+    return results
 
 
 class RepeatedChecks:

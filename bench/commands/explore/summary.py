@@ -129,6 +129,8 @@ class SearchReport:
         self._result = search.result
         self._summary = SearchSummary(search)
         self._findings = [_Finding(search, signature) for signature in search.result.signatures]
+        found_s = search.totals.found_s
+        self._findings.sort(key=lambda found: (found.failure.result.verdict.rank, found_s.get(found.signature, 0.0)))
 
     def text(self, page: Path, *, verbose: bool) -> str:
         """Return the text for each failure signature, worst first, then the totals and the path of the HTML `page`."""

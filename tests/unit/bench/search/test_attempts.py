@@ -79,6 +79,14 @@ def test_the_summary_explains_a_violation_whose_seed_has_passed(search: Search) 
     assert "1 attempt with a violation on a lost worker" in SearchReport(search, seconds=1).summary_text()
 
 
+def test_the_summary_begins_with_the_earliest_of_the_worst_findings(search: Search) -> None:
+    with closing(search.run(pool(PROVEN))) as batches:
+        next(batches)
+    run_once(search, PROVEN, "retry", replace(LOST, reason="a missing value"))
+    text = SearchReport(search, seconds=1).text(Path("summary.html"), verbose=False)
+    assert text.index("an old value") < text.index("a missing value")
+
+
 def test_an_invalid_that_the_final_reads_rename_is_found_once(search: Search) -> None:
     run_once(search, PROVEN, "first", LOST)
     assert search.found == {"stale read"}

@@ -233,3 +233,22 @@ def test_concurrent_writes_with_one_index_are_neither_lost_nor_read_stale() -> N
     read = at(2, Get("k", Freshness.LINEARIZABLE), Response(Outcome.OK, result="b", modify_index=4))
     (result,) = results_of([done(1, Put("k", "a"), 4), replace(done(1.01, Put("k", "b"), 4), client=1), read])
     assert result.reason.startswith("not linearizable")
+
+
+@pytest.mark.parametrize(
+    ("written_s", "fault_s", "anomaly"),
+    [
+        pytest.param(40, 45, "stale read", id="a later write, lost under a later fault"),
+        pytest.param(20, 45, "lost write", id="the write may have been lost already"),
+        pytest.param(40, 25, "lost write", id="both follow the same fault"),
+    ],
+)
+def test_a_lost_write_replaces_an_earlier_stale_read_only_if_it_can_explain_it(
+    written_s: float, fault_s: float, anomaly: str
+) -> None:
+    write = done(written_s, Put("other", "1"), None)
+    miss = at(50, Get("other", Freshness.LINEARIZABLE), Response(Outcome.OK))
+    history = sorted([*STALE, write, miss], key=lambda op: op.invoked_s)
+    evidence = Evidence(tuple(history), {}, tuple(active(Pause("n3"), fault_s)))
+    (found,) = distinct_violations(check_all(CLIENTS, evidence))
+    assert found.anomaly == anomaly
