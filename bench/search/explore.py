@@ -136,7 +136,8 @@ class Search:
         """Run the seeds. At least every `POLL_S`, yield the results of the cases that have just ended, if any.
 
         After `limit_s` no case begins, and running cases get a grace period to finish their round and their recovery
-        phase. The result is saved every `SAVE_EVERY_S`, at each new failure signature, and when the generator ends.
+        phase. Neither that limit nor an INVALID cancels a case whose violation was announced, as it needs its report.
+        The result is saved every `SAVE_EVERY_S`, at each new failure signature, and when the generator ends.
         However it ends, `result` then includes the violations of the cases that did not finish.
         """
         saved_s = time.monotonic()
@@ -149,8 +150,6 @@ class Search:
                     saved_s = time.monotonic()
                     saved_signatures = signatures
                 yield results
-                if self.has_stopped:
-                    return
                 if not self.result.done and count(self.unknown) >= MAX_UNKNOWN_AT_START:
                     problem = f"the first {count(self.unknown)} cases were all ERROR or UNKNOWN"
                     raise UserError(f"giving up: {problem}; remove the cause shown above")
@@ -220,13 +219,17 @@ class Search:
                     self._add_result(results[-1], workers)
             self._read_events(workers, running.values())
             yield results
+            is_report_due = any(event.seed in running.values() for event in self.proven.values())
+            if self.has_stopped and not is_report_due:
+                return
             left_s = deadline_s - time.monotonic()
-            if left_s < self.totals.overhead_s():  # A new case would run hardly a round, and keep the search waiting.
+            is_late = left_s < self.totals.overhead_s()  # A new case would run hardly a round, and delay the end.
+            if is_late or self.has_stopped:
                 waiting = ()
             if left_s < 0 and not capacity:  # No worker is left to finish the cases in flight.
                 return
             has_result = self.totals.returned or self.proven
-            if left_s < -grace_s and has_result and not self.activities.is_verdict_pending():
+            if left_s < -grace_s and has_result and not (is_report_due or self.activities.is_verdict_pending()):
                 return
 
     def _next_seed(self, waiting: Ranges) -> int:

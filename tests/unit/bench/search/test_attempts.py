@@ -119,6 +119,22 @@ def test_a_search_that_is_overdue_waits_only_for_a_recovery(search: Search, acti
     assert (len(polls) == 2) is waits
 
 
+@pytest.mark.parametrize(("other", "limit_s"), [(LOST, 1000), (PASSED, -1000)], ids=["an INVALID", "overdue"])
+def test_a_search_that_ends_awaits_the_case_of_an_announced_finding(
+    search: Search, other: CheckResult, limit_s: float
+) -> None:
+    search = Search(search.space, search.runner, ((0, 9),))
+    futures = [Future[CaseResult]() for _ in range(3)]
+    futures[1].set_result(CaseResult(search.space.case_of(1), other))
+    executor = cast("Executor", SimpleNamespace(submit=lambda _run, _code, seed, *_: futures[seed]))
+    batches = search.run(WorkerPool(executor, lambda _: 3, [PROVEN]), limit_s)
+    assert len(list(itertools.islice(batches, 3))) == 3
+
+    futures[0].set_result(CaseResult(search.space.case_of(0), STALE, attempt="first"))
+    assert len(list(batches)) == 1
+    assert search.totals.interrupted == ((2, 2),)
+
+
 def test_a_violation_is_stored_before_it_can_be_printed(search: Search, tmp_path: Path) -> None:
     with closing(search.run(pool(PROVEN))) as batches:
         next(batches)
