@@ -96,7 +96,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
             return worst(self.failures[signature].result.verdict for signature in self.signatures)
         if self.error or self.violated:
             return Verdict.ERROR
-        return Verdict.VALID if self.done and not self.reason else Verdict.UNKNOWN
+        return Verdict.UNKNOWN if self.reason else Verdict.VALID
 
     @property
     def reason(self) -> str:
@@ -111,11 +111,14 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
             return self.error
         if self.lacks_verdicts:
             return "too little was tested: more than a quarter of the cases have no verdict"
+        if not self.done:
+            return f"too little was tested: no case has finished; {self.continuation_advice}"
         rounds = self.space.rounds
         needs = {need for spec in rounds for need in spec.needs}
         missing = [fault.replace("_", " ") for fault in BASIC_FAULTS if fault in needs - self.faults_hit]
         if missing:
-            return f"too little was tested: no {listed(missing, 'or')} has hit a node yet; {self.continuation_advice}"
+            problem = f"no {listed(missing, 'or')} has hit a node in a finished case"
+            return f"too little was tested: {problem}; {self.continuation_advice}"
         enough = min(MIN_ROUNDS, (len(rounds) + 1) // 2)
         met = sum(spec.name in self.preconditions_met for spec in rounds)
         if met < enough:

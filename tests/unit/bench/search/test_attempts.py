@@ -135,6 +135,12 @@ def test_a_search_that_ends_awaits_the_case_of_an_announced_finding(
     assert search.totals.interrupted == ((2, 2),)
 
 
+def test_a_search_that_is_interrupted_in_its_first_case_says_that_none_has_finished(search: Search) -> None:
+    with closing(search.run(pool(CaseEvent(0, "longer_log")))) as batches:
+        next(batches)
+    assert search.result.reason.startswith("too little was tested: no case has finished; ")
+
+
 def test_a_violation_is_stored_before_it_can_be_printed(search: Search, tmp_path: Path) -> None:
     with closing(search.run(pool(PROVEN))) as batches:
         next(batches)

@@ -237,7 +237,7 @@ def result_of(space: SearchSpace, hit: Iterable[str], met: Iterable[str], unknow
 @pytest.mark.parametrize(
     ("hit", "met", "unknown", "words"),
     [
-        (("kill", "power_loss", "cut"), MET, 0, "no pause has hit a node yet"),
+        (("kill", "power_loss", "cut"), MET, 0, "no pause has hit a node in a finished case"),
         (BASIC_FAULTS, MET[:9], 0, "only 9 different rounds"),
         (BASIC_FAULTS, MET, 5, "have no verdict"),
     ],
