@@ -45,7 +45,7 @@ class CaseEvent(NamedTuple):
     verdict: str = ""
     """The verdict of the case's violation so far, if it has one that is not ignored."""
     seconds: float | None = None
-    """The duration of a finished round, or None if this event marks the start of the activity."""
+    """The time to add to a round's total, or None if this event marks the start of the activity."""
     pair: str = ""
     """The `PlannedRound.pair` of a starting round that has a modifier (an extra fault or load). Otherwise empty."""
     violation: CheckResult | None = None
@@ -146,11 +146,17 @@ class SearchRoundRunner(RoundRunner):
         self._search = search
         self._start_s = cluster.now_s
         """The time that the cluster took to start."""
+        self._round = ""
+        """The name of the running round."""
+        self._charged_until_s = 0.0
+        """The time up to which the search has received that round's duration."""
         super().__init__(cluster, workload, size)
 
     def run(self, planned: PlannedRound, round_: Round) -> str:
         self._report(planned.name, pair=planned.pair if planned.modifier else "")
         since_s = self._cluster.now_s
+        self._round = planned.name
+        self._charged_until_s = since_s
         injector = self._cluster.injector
         injector.why_refusing = lambda: STOPPED_AT_VIOLATION if self._fail_fast.has_failed else ""
         try:
@@ -161,8 +167,13 @@ class SearchRoundRunner(RoundRunner):
             self._fail_fast.check()
         # A finding already incurs a time penalty. Adding the outage's duration would starve the round.
         has_stalled = bool(missed) and self._verdict is Verdict.OUTAGE
-        self._report(planned.name, 0.0 if has_stalled else self._cluster.now_s - since_s)
+        self._charge(until_s=since_s if has_stalled else self._cluster.now_s)
         return missed
+
+    def _charge(self, until_s: float) -> None:
+        """Make the search count the running round's time from its start to `until_s`."""
+        self._report(self._round, until_s - self._charged_until_s)
+        self._charged_until_s = until_s
 
     def _plan_rounds(self, body: Rounds) -> Iterator[PlannedRound]:
         """Yield the search's choice of rounds, until startup and recovery are a small share of the case's time.
@@ -236,6 +247,8 @@ class SearchRoundRunner(RoundRunner):
 
     def _on_long_wait(self) -> None:
         self._fail_fast.check_if_due()
+        # Otherwise a round that waits for minutes looks cheap meanwhile, and another case begins it too.
+        self._charge(until_s=self._cluster.now_s)
         may_have_failed = self._verdict or not self._cluster.injector.active()
         if may_have_failed and not self._is_ignored and time.time() >= self._search.ends_at:
             # No round follows. A search that is overdue interrupts a round, but no recovery phase.
@@ -247,7 +260,7 @@ class SearchRoundRunner(RoundRunner):
             raise WaitTimeoutError(f"gave up a wait, because the run was already {self._verdict}")
 
     def _report(self, activity: str, seconds: float | None = None, pair: str = "") -> None:
-        """Report to the search that `activity`, a round or phase, begins, or that it has ended after `seconds`."""
+        """Report to the search that `activity`, a round or phase, begins, or has taken `seconds` more."""
         search = self._search
         event = CaseEvent(self._backend.plan.seed, activity, seconds=seconds, pair=pair)
         counting = (

@@ -48,7 +48,8 @@ def run_stuck(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., 
 
 
 def reported(search: SearchContext) -> list[str]:
-    return [event.signature or event.activity for event in search.events if not event.explanation]
+    names = (event.signature or event.activity for event in search.events if not event.explanation)
+    return [name for name, _ in itertools.groupby(names)]
 
 
 def outcomes(run: Run) -> list[StallOutcome | None]:
@@ -62,7 +63,7 @@ def test_a_new_outage_is_reported_before_its_round_has_ended_and_gets_a_short_re
     assert reported(search)[:3] == ["longer_log", NAME, "longer_log"]
     assert str(run.decisive.signature) == NAME
     assert outcomes(run) == [StallOutcome.CUT_SHORT]
-    assert search.executions()["longer_log"] == (1, 0.0), "the wait for the outage is not the round's time"
+    assert search.executions()["longer_log"] == pytest.approx((1, 0.0)), "the outage is not the round's time"
 
 
 def test_a_known_outage_is_not_reported(run_stuck: Callable[..., tuple[Run, SearchContext]]) -> None:
@@ -86,8 +87,14 @@ def test_a_panic_is_reported_during_a_long_wait_only_if_its_process_has_ended(pr
     search = SearchContext(as_listed)
     name = f"panic[{process}]"
     run_once(search, tmp_path, name)
-    expected = [name, CRASH, name] if process == "ends" else [name, name]
-    assert reported(search)[: len(expected)] == expected
+    assert (reported(search)[:3] == [name, CRASH, name]) == (process == "ends")
+
+
+def test_the_time_of_a_round_counts_while_it_still_waits(tmp_path: Path) -> None:
+    search = SearchContext(as_listed)
+    (ended,) = run_once(search, tmp_path, "panic[runs_on]").coverage.rounds
+    during_wait_s, rest_s = (event.seconds for event in search.events if event.seconds)
+    assert during_wait_s + rest_s == pytest.approx(ended.at_s - ended.since_s)
 
 
 @pytest.mark.parametrize("name", ["panic[ends]", "pause_after_panic"])
@@ -102,7 +109,8 @@ def test_a_case_injects_nothing_after_a_proven_violation_but_reads_its_data_back
 def test_a_search_that_is_overdue_awaits_a_round_with_an_uncertain_violation(tmp_path: Path) -> None:
     search = SearchContext(as_listed, ends_at=0)
     run_once(search, tmp_path, "panic[runs_on]")
-    during_round = list(itertools.takewhile(lambda event: event.seconds is None, search.events))
+    round_end = max(number for number, event in enumerate(search.events) if event.seconds)
+    during_round = search.events[:round_end]
     activities = RoundProgress({})
     activities.read(during_round, running=[during_round[0].seed])
     assert activities.is_verdict_pending()
