@@ -80,6 +80,12 @@ def pause_after_panic(cluster, context):
     panic(cluster, context, "ends")
     cluster.begin(Pause(context.choose_leader()))
 
+@fault_round
+def long_wait(cluster):
+    """Wait under load."""
+    until_s = cluster.now_s + 6
+    cluster.wait_until(lambda: cluster.now_s > until_s, "the time has passed", 10)
+
 @fault_round(needs=["pause"], place="last")
 def once(cluster, context):
     """Make the shortest case that a search can have."""

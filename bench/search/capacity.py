@@ -1,7 +1,7 @@
 """The number of live clusters that this machine can run at once without starving their nodes."""
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sized
 from functools import partial
 
 import psutil
@@ -43,14 +43,20 @@ class ClusterCount:
     """A callable that returns how many clusters to run at once, adjusted to the CPU load every `WINDOW_S`.
 
     It takes the number running, and returns at most `most`. Above one per core, the count drops as each case ends.
+    While the cores have room, each of the cases in `idle` gets another beside it, up to one more per core.
     """
 
     def __init__(
-        self, most: int, measure: Callable[[], float] | None = None, clock: Callable[[], float] = time.monotonic
+        self,
+        most: int,
+        measure: Callable[[], float] | None = None,
+        clock: Callable[[], float] = time.monotonic,
+        idle: Sized = (),
     ) -> None:
         self._most = most
         self._measure = measure or partial(busy_share, host.CpuMeter())
         self._clock = clock
+        self._idle = idle
         self._one_per_core = max(1, most // MAX_PER_CORE)
         self._count = self._one_per_core
         self._measured_s = clock()
@@ -60,10 +66,15 @@ class ClusterCount:
 
     def __call__(self, running: int) -> int:
         # The cases that have ended may have been idle ones, and their successors need not be.
-        self._count = min(self._count, max(running, self._one_per_core))
+        self._count = min(self._count, max(running, self._usual))
         if self._clock() >= self._measured_s + WINDOW_S:
             self._follow_load(running)
         return self._count
+
+    @property
+    def _usual(self) -> int:
+        """The count that gives each core one active cluster. Its limit bounds the load if all idle ones resume."""
+        return self._one_per_core + min(len(self._idle), self._one_per_core)
 
     def _follow_load(self, running: int) -> None:
         # An average, because every start is a burst.
@@ -71,7 +82,7 @@ class ClusterCount:
         self._measured_s = self._clock()
         # A cluster is idle while its round waits for a timeout, so a short lull leaves no room for another.
         self._last_minute += (self._busy - self._last_minute) * WINDOW_S / 60
-        has_room = self._count < self._one_per_core or self._last_minute < IDLE
+        has_room = self._count < self._usual or self._last_minute < IDLE
         if self._busy > (BUSY if running > self._one_per_core else OVERLOADED):
             self._count = max(1, running - 1)  # A dropped cluster runs on until its case ends, and counts until then.
         elif self._busy < IDLE and has_room:

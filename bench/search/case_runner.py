@@ -86,9 +86,10 @@ class CaseRunner:
         """Start workers on this machine. Leaving the block interrupts them. Raises UserError if one dies."""
         # Each cluster needs a process of its own, because a time limit can only interrupt a main thread.
         jobs = self.jobs or most_clusters()
-        capacity = (lambda _: jobs) if self.jobs else ClusterCount(jobs)
+        idle = set[int]()
+        capacity = (lambda _: jobs) if self.jobs else ClusterCount(jobs, idle=idle)
         with shared_events() as events, processes(jobs, _start_worker, capacity) as pool:
-            yield replace(pool, events=events)
+            yield replace(pool, events=events, idle=idle)
 
     def run_all(
         self, cases: Iterable[Case], *, in_order: bool = False, is_time_up: Callable[[], bool] | None = None

@@ -58,6 +58,8 @@ class CaseEvent(NamedTuple):
     """An ID that distinguishes the runs of one seed on Dask."""
     explanation: str = ""
     """The text that explains the violation which the case has just reported."""
+    is_idle: bool = False
+    """Whether the case only waits, under a light load (`RoundCluster.is_idle`)."""
 
     @property
     def signature(self) -> str:
@@ -262,7 +264,7 @@ class SearchRoundRunner(RoundRunner):
     def _report(self, activity: str, seconds: float | None = None, pair: str = "") -> None:
         """Report to the search that `activity`, a round or phase, begins, or has taken `seconds` more."""
         search = self._search
-        event = CaseEvent(self._backend.plan.seed, activity, seconds=seconds, pair=pair)
+        event = CaseEvent(self._backend.plan.seed, activity, seconds=seconds, pair=pair, is_idle=self._cluster.is_idle)
         counting = (
             found for found in self._fail_fast.violations if not is_covered(str(found.signature), search.ignored)
         )

@@ -176,6 +176,11 @@ class Search:
             if event.signature:
                 self.proven.setdefault(event.signature, event)
                 self.totals.note_found(event.signature)
+            if event.is_idle:
+                workers.idle.add(event.seed)
+            else:
+                workers.idle.discard(event.seed)
+        workers.idle.intersection_update(running)
 
     def _penalties(self, result: CaseResult) -> list[CaseEvent]:
         """Return events that charge extra time to the round families that found a bug, so that others run first.

@@ -42,6 +42,8 @@ class WorkerPool:
     """The events that running cases have sent. The list only grows, because the search and the cases all read it."""
     dask_topic: str | None = None
     """The topic under which Dask's workers publish `events`, or None for local workers."""
+    idle: set[int] = field(default_factory=set)
+    """The seeds of the running cases that only wait. The search updates the set, and `capacity` may read it."""
 
     def map(
         self,

@@ -9,6 +9,7 @@ from typing import TypeVar
 from bench.cluster.client import Client
 from bench.cluster.cluster import Cluster
 from bench.cluster.round_engine.load import BackgroundClients
+from bench.core.analysis.backoff import backoff_end_s
 from bench.core.analysis.periods import after_awake
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Operation, Request
@@ -23,6 +24,8 @@ LOGGED_OUTAGE_S = 4.0
 """How long to keep waiting after a node logs an expected outage. The next election may still end it."""
 LONG_WAIT_S = 3.0
 """How long a wait lasts before checks run during it. Checks during shorter waits could hide a race."""
+IDLE_WAIT_S = 30.0
+"""A long wait is idle if connections may stay silent for this much longer, so that no deadline runs yet."""
 
 
 @converts_method_arguments
@@ -30,7 +33,7 @@ class RoundCluster(Cluster):
     """The `Cluster` that a round receives, with `clients` as its background workload.
 
     By default, a wait lasts long enough to prove an outage. It ends early if a node logs a line that the system config
-    lists as an expected outage.
+    lists as an expected outage. During an idle wait the fast readers stop, because they send most of the requests.
     """
 
     def __init__(self, cluster: Cluster, clients: BackgroundClients) -> None:
@@ -47,6 +50,8 @@ class RoundCluster(Cluster):
         self._longest_wait_s = 0.0
         self.on_long_wait: Callable[[], None] | None = None
         """Called after every `LONG_WAIT_S` of a `wait_until`."""
+        self.is_idle = False
+        """Whether the current wait is idle (`IDLE_WAIT_S`)."""
         self.failovers_s = [2 * settings.node.heartbeat_timeout_s * settings.wait_factor]
         """An estimate of the failover time from the settings, followed by the measurements of all rounds so far."""
 
@@ -65,8 +70,11 @@ class RoundCluster(Cluster):
 
         def poll() -> T | None:
             nonlocal long_at_s
-            if self.on_long_wait and self.now_s >= long_at_s:
-                self.on_long_wait()
+            if self.now_s >= long_at_s:
+                if not self.is_idle and backoff_end_s(self.timeline) > self.now_s + IDLE_WAIT_S:
+                    stack.enter_context(self._idling())
+                if self.on_long_wait:
+                    self.on_long_wait()
                 long_at_s = self.now_s + LONG_WAIT_S
             self._end_absence_if_needed(waited_s=self.now_s - since_s)
             result = condition()
@@ -74,7 +82,18 @@ class RoundCluster(Cluster):
                 raise WaitTimeoutError(f"gave up at an expected outage, waiting until: {what}")
             return result
 
-        return super()._wait_until(poll, what, timeout_s)
+        with ExitStack() as stack:
+            return super()._wait_until(poll, what, timeout_s)
+
+    @contextmanager
+    def _idling(self) -> Iterator[None]:
+        # The writers continue, because a node may notice a silent connection only once its send buffer is full.
+        with self.load_clients.mixed(fast_readers=False):
+            self.is_idle = True
+            try:
+                yield
+            finally:
+                self.is_idle = False
 
     def _has_logged_outage(self, first_record: int) -> bool:
         lines = select(self.timeline[first_record:], Logged)

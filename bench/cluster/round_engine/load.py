@@ -191,6 +191,7 @@ class Load:
 class _Mix(NamedTuple):
     slow: bool = True
     fast: bool = True
+    fast_readers: bool = True
     read_only: frozenset[str] = frozenset()
     """The nodes that get no writes."""
 
@@ -290,7 +291,7 @@ class BackgroundClients:
             if not runs:
                 continue
             yield from (_Group(is_fast, writes=True, nodes=(node,)) for node in writable)
-            if can_read:
+            if can_read and (self._mix.fast_readers or not is_fast):
                 yield from (_Group(is_fast, writes=False, nodes=(node,)) for node in self.nodes)
             if writable and (is_fast or not can_read):
                 yield _Group(is_fast, writes=True, nodes=writable, is_roaming=True)

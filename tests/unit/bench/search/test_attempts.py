@@ -141,6 +141,16 @@ def test_a_search_that_is_interrupted_in_its_first_case_says_that_none_has_finis
     assert search.result.reason.startswith("too little was tested: no case has finished; ")
 
 
+def test_a_case_counts_as_idle_until_its_next_activity(search: Search) -> None:
+    workers = pool(CaseEvent(0, "longer_log", seconds=3, is_idle=True))
+    with closing(search.run(workers)) as batches:
+        next(batches)
+        assert workers.idle == {0}
+        workers.events.append(CaseEvent(0, "the recovery phase"))
+        next(batches)
+        assert not workers.idle
+
+
 def test_a_violation_is_stored_before_it_can_be_printed(search: Search, tmp_path: Path) -> None:
     with closing(search.run(pool(PROVEN))) as batches:
         next(batches)

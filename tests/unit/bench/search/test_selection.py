@@ -292,6 +292,21 @@ def test_a_short_lull_on_a_busy_machine_adds_no_cluster() -> None:
     assert counts[0] == counts[44] < counts[-1]
 
 
+@pytest.mark.parametrize(("share", "expected"), [(0.5, 3), (0.9, 2)])
+def test_an_idle_case_soon_gets_another_beside_it_if_the_cores_have_room(share: float, expected: int) -> None:
+    now_s = 0.0
+    idle = {7}
+    capacity = ClusterCount(8, lambda: share, lambda: now_s, idle)
+    count = 2
+    for _ in range(4):
+        now_s += WINDOW_S
+        count = capacity(count)
+    assert count == expected
+
+    idle.clear()
+    assert capacity(2) == 2
+
+
 def test_a_search_returns_to_one_cluster_for_each_core_as_soon_as_an_overload_is_over() -> None:
     now_s, share = 0.0, 0.0
     counts = [2]

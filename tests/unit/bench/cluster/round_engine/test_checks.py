@@ -1,6 +1,8 @@
 """A running case reports a finding once it is certain, if it is new to its search."""
 
 import itertools
+import math
+from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -8,6 +10,7 @@ from typing import Any
 import pytest
 
 from bench.cluster.cluster import Cluster
+from bench.core.operations import Access
 from bench.core.timeline import Overloaded, RecoveryBegan, RecoveryFinished, StallOutcome
 from bench.core.verdict import Verdict, Visibility
 from bench.runs.runner import Run, run_case
@@ -104,6 +107,22 @@ def test_a_case_injects_nothing_after_a_proven_violation_but_reads_its_data_back
     assert len(run.coverage.rounds) == 1
     assert [result.verdict for result in run.results if result.verdict.is_failure] == [Verdict.CRASH]
     assert outcomes(run) == [None]
+
+
+def test_a_case_that_waits_for_silent_connections_reads_less(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bench.cluster.round_engine.cluster.backoff_end_s", lambda _: 70)  # The simulator has no TCP.
+    monkeypatch.setattr("bench.cluster.round_engine.load.READS_PER_S", 40)
+    search = SearchContext(as_listed)
+    run = run_once(search, tmp_path, "long_wait")
+    (ended,) = run.coverage.rounds
+    reads = (op for op in run.stored.evidence().history if op.request.access is not Access.WRITE)
+    by_second = Counter(math.floor(read.invoked_s - ended.since_s) for read in reads)
+    assert 0 < by_second[4] + by_second[5] < (by_second[1] + by_second[2]) / 2
+    assert [is_idle for is_idle, _ in itertools.groupby(event.is_idle for event in search.events)] == [
+        False,
+        True,
+        False,
+    ]
 
 
 def test_a_search_that_is_overdue_awaits_a_round_with_an_uncertain_violation(tmp_path: Path) -> None:
