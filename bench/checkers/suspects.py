@@ -86,12 +86,10 @@ def _notes_on(op: Operation, evidence: Evidence, noun: str) -> Iterator[str]:
         return
     own = _last_status(op.node, evidence, op.invoked_s)
     leader = _last_leader(evidence, op.completed_s)
-    if own is None or leader is None:
+    if own is None or leader is None or leader.node == op.node:
         return
     note = f"at {noun}, {op.node} had last reported the role {own.role}{in_term(own.term)}"
-    if leader.node != op.node:
-        note += f", {'but' if own.role == 'Leader' else 'and'} {leader.node} was the leader{in_term(leader.term)}"
-    yield note
+    yield f"{note}, {'but' if own.role == 'Leader' else 'and'} {leader.node} was the leader{in_term(leader.term)}"
 
 
 def _lacked_majority(node: str, since_s: float, until_s: float, evidence: Evidence) -> bool:
