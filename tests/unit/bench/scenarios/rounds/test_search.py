@@ -102,7 +102,8 @@ def test_a_search_with_a_finding_explains_it_at_once_and_ends_with_one_screen(op
     early, _, screen = output.rpartition("the run continues")
     assert early.splitlines()[1].startswith("INVALID found after")
     assert "events before the violation" in early
-    assert height([screen]) <= 30, screen
+    without_faults = [line for line in screen.splitlines() if " the links " not in line]  # Those are never cut.
+    assert height(without_faults) <= 30, screen
     assert screen.count(worst["reason"]) == 1
     assert f"replay: {worst['replay']}" in screen
     assert "1. search all rounds and cluster sizes (no --rounds, no --nodes)" in screen
