@@ -366,6 +366,7 @@ async function check() {
     await untilVisible();
     const response = await request("/violation").catch(() => null); // `watch` reports the end of the cluster.
     if (response && cluster) showViolation(await response.json());
+    else write($("#checked"), "");
   }
 }
 
