@@ -3,8 +3,9 @@
     StoredRun -> RunView -> Chart -> SVG -> report.html, `show --svg` and the dashboard
 
 * `run_view` loads a run. `causes` selects the events that led to a violation.
-* `chart`, `node_lanes`, `client_lanes`, `link_lanes` and `log_panel` turn evidence into `shapes`, measured in seconds.
-* `drawing` lays them out as SVG. `static/chart.js` only zooms it, so the chart also works without scripts.
+* `chart`, `node_lanes`, `fault_bars`, `client_lanes`, `link_lanes` and `log_panel` turn evidence into `shapes`,
+  measured in seconds. A chart has at most one violation.
+* `drawing` lays them out as SVG. `static/chart.js` only zooms and unfolds it, so the chart also works without scripts.
 * `static/topology.js` draws the nodes and their links at one moment.
 * `page` renders the HTML and stores it.
 * `terminal`, `brief` (one screen) and `link_matrix` produce plain text. `console` and `progress` print it.

@@ -5,27 +5,33 @@ a violation, the operations closest to a fault or role change are drawn.
 """
 
 import itertools
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 
 import msgspec
 
+from bench.checkers.notes import causes_since_s
+from bench.checkers.suspects import LOSSES
 from bench.core.analysis.periods import round_of
 from bench.core.evidence import Evidence, LogLine
 from bench.core.timeline import RoundEnded
-from bench.core.verdict import CheckResult, distinct_violations, first_violation
+from bench.core.verdict import CheckResult, Verdict
 from bench.report import node_lanes
-from bench.report.client_lanes import ClientLanes
+from bench.report.client_lanes import MAX_CITED, ClientLanes
+from bench.report.fault_bars import effective_periods, fault_rows, faults_before, fewest_rows
 from bench.report.link_lanes import link_lanes
 from bench.report.log_panel import log_lanes
 from bench.report.shapes import Chart, Group, Lane, Pin, Span, closest
+from faults.links import Link
 
 MAX_OPERATIONS = 1500
 """The limit for individually drawn operations. Each is an element of the SVG, so a limit keeps the page small."""
 MAX_MESSAGES = 800
-MARGIN = 0.2
-"""The padding on each side of the violation window, as a fraction of its length."""
-MIN_MARGIN_PARTS = 10_000
-"""The minimum padding is the run's length divided by this, so that the window is never empty."""
+MAX_NAMED_FAULTS = 3
+"""The number of faults that the report names beside a violation."""
+FAULT_ROWS_OF_NODES = 10
+"""The rows of faults that the nodes share, so that their lanes fit on a screen. Each node gets at least one."""
+MAX_LEAD_S = 15.0
+"""How far the first view reaches back into a long fault, or for faults other than the first."""
 MIN_IDLE_S = 4.0
 """The axis skips an idle period only if it is this long."""
 MIN_IDLE_SHARE = 0.12
@@ -37,90 +43,112 @@ IDLE_MARGIN_S = 0.5
 def chart_of(
     evidence: Evidence,
     members: Sequence[str],
-    results: Sequence[CheckResult] = (),
+    violation: CheckResult | None = None,
     *,
     log: Sequence[LogLine] = (),
     final_burst_s: tuple[float, float] | None = None,
     from_s: float = 0.0,
     now_s: float | None = None,
 ) -> Chart:
-    """Build the timeline chart of a run's roles, faults, client operations and violations, from `from_s` on.
+    """Build the timeline chart of a run's roles, faults, client operations and one violation, from `from_s` on.
 
-    `final_burst_s` is the period that led to the first violation. The chart zooms to it unless a violation cites
-    client operations. `now_s` is the current time of a run in progress, and None for a finished run.
+    `final_burst_s` is the period of the events that led to the violation. `now_s` is the current time of a run in
+    progress, and None for a finished run.
     """
-    violations = distinct_violations(results)
-    pins = [Pin(result.at_s, result.reason) for result in violations if result.at_s is not None]
-    to_s = _end_s(evidence, pins) if now_s is None else now_s
-    upper = [node_lanes.lane(node, evidence, from_s, to_s) for node in members]
-    upper += [node_lanes.application_lane(name, evidence, to_s) for name in evidence.applications]
-    upper += sorted(node_lanes.fault_lanes(evidence, from_s, to_s), key=lambda lane: -_last_active_s(lane, pins))
-    instants = _key_instants(pins, upper)
+    pin = _pin(violation) if violation else None
+    end_s = max(evidence.end_s, pin.at_s if pin else 0.0) or 1.0
+    to_s = end_s if now_s is None else now_s
+    on_links = (period for period in evidence.derive(effective_periods) if isinstance(period.target, Link))
+    window = _window(violation, pin.at_s, evidence, final_burst_s) if violation and pin else None
+    programs = [node_lanes.lane(node, evidence, from_s, to_s) for node in members]
+    programs += [node_lanes.application_lane(name, evidence, from_s, to_s) for name in evidence.applications]
+    upper = [Lane(group=Group.NETWORK, name="network", faults=fault_rows(on_links, from_s, to_s) or ((),))]
+    row_limit = max(1, FAULT_ROWS_OF_NODES // len(members))
+    for lane in programs:
+        if now_s is None:
+            rows = fewest_rows(lane.faults, window or (from_s, to_s), row_limit)
+        else:  # Always one row, so that a node's fault does not shift the lanes below it.
+            rows = fewest_rows(lane.faults, (from_s, to_s), 1) or ((),)
+        upper.append(msgspec.structs.replace(lane, faults=rows))
+    instants = [pin.at_s] if pin else sorted({span.from_s for lane in upper for span in _bars(lane)})
 
-    # The distinct violations come first, because only the first cited operations get their own lanes.
-    all_violations = [result for result in results if result.verdict.is_violation]
-    clients = ClientLanes(evidence, [*violations, *all_violations], from_s, to_s)
+    clients = ClientLanes(evidence, violation, from_s, to_s)
     drawn_operations = closest([op.invoked_s for op in clients.background], instants, MAX_OPERATIONS)
     sent = tuple(node_lanes.votes(evidence.traces))
     drawn_messages = closest([message.sent_s for message in sent], instants, MAX_MESSAGES)
 
-    lanes = [*_round_lanes(evidence, first_violation(violations)), *upper, *clients.lanes(frozenset(drawn_operations))]
+    lanes = [*_round_lanes(evidence, violation), *_outage_lanes(violation), *upper]
+    lanes += clients.lanes(frozenset(drawn_operations))
     lanes += link_lanes(evidence, from_s, to_s)
+    lanes += node_lanes.commit_lanes(evidence, from_s, to_s)
     lanes += log_lanes(log, [*members, *evidence.applications], to_s)
     lanes.sort(key=lambda lane: list(Group).index(lane.group))
-    cited_s = [op.invoked_s for op, _ in clients.cited]
-    window = None
-    if pins:
-        window = (min(*cited_s, pins[0].at_s), pins[0].at_s) if cited_s else final_burst_s
+    cited = len(violation.operations) if violation else 0
     return Chart(
         from_s=from_s,
         to_s=to_s,
-        violation_window=_with_margin(window, from_s, to_s) if window else None,
-        idle=tuple(_idle_periods(evidence, lanes, pins, to_s)) if now_s is None else (),
+        violation_window=window,
+        idle=tuple(_idle_periods(evidence, lanes, pin, to_s)) if now_s is None else (),
         lanes=tuple(_since(lane, from_s) for lane in lanes),
         messages=tuple(sent[index] for index in sorted(drawn_messages)),
-        pins=tuple(pins),
-        omissions=tuple(_omissions(len(clients.background), len(sent))),
+        pin=pin,
+        omissions=dict(_omissions(cited, len(clients.background), len(sent))),
     )
 
 
-def _omissions(operations: int, messages: int) -> Iterator[str]:
+def violation_name(violation: CheckResult) -> str:
+    """Return a violation's kind in a few words, such as "stale read"."""
+    names = {Verdict.CRASH: "crash", Verdict.OUTAGE: "outage", Verdict.FAILED: "test failed"}
+    return str(violation.anomaly or names.get(violation.verdict, "violation"))
+
+
+def _pin(violation: CheckResult) -> Pin | None:
+    if violation.at_s is None:
+        return None
+    # The node that reveals a loss need not be the one that caused it.
+    is_shared = len(violation.nodes) > 1 and (violation.verdict is Verdict.OUTAGE or violation.anomaly in LOSSES)
+    node = violation.nodes[0] if violation.nodes and not is_shared else ""
+    return Pin(violation.at_s, violation_name(violation), node)
+
+
+def _window(
+    violation: CheckResult, at_s: float, evidence: Evidence, final_burst_s: tuple[float, float] | None
+) -> tuple[float, float]:
+    """Return the (start, end) of the period that has the violation, its operations and the faults before it."""
+    starts_s = [cited.invoked_s for cited in violation.operations[-MAX_CITED:]]
+    if violation.since_s is not None:
+        starts_s.append(violation.since_s)
+    if final_burst_s and not starts_s:
+        starts_s.append(max(final_burst_s[0], at_s - MAX_LEAD_S, causes_since_s(violation, evidence)))
+    named = faults_before(violation, evidence)[:MAX_NAMED_FAULTS]
+    recent = [fault for fault in named if fault.until_s >= at_s - MAX_LEAD_S]
+    for fault in (*named[:1], *recent):
+        starts_s.append(max(fault.since_s, min(fault.until_s, at_s) - MAX_LEAD_S))
+    return min((start_s for start_s in starts_s if start_s < at_s), default=0.0), at_s
+
+
+def _omissions(cited: int, operations: int, messages: int) -> Iterator[tuple[Group, str]]:
+    if cited > MAX_CITED:
+        yield Group.EVIDENCE, f"{MAX_CITED} of the violation's {cited:,} operations are drawn"
     if operations > MAX_OPERATIONS:
         share = f"{MAX_OPERATIONS:,} of {operations:,}"
-        yield f"{share} operations are drawn, those closest to key events; pale bars aggregate the rest"
+        yield Group.CLIENTS, f"{share} operations are drawn, those closest to key events; pale bars aggregate the rest"
     if messages > MAX_MESSAGES:
-        yield f"{MAX_MESSAGES:,} of {messages:,} messages are drawn, those closest to key events"
-    if messages:
-        yield "the only known messages are the votes that elected a leader"
+        yield Group.NODES, f"{MAX_MESSAGES:,} of {messages:,} votes are drawn, those closest to key events"
 
 
-def _end_s(evidence: Evidence, pins: Iterable[Pin]) -> float:
-    """Return the end of the axis for a run that has ended. An empty run gets one second."""
-    return max([evidence.end_s, *(pin.at_s for pin in pins)]) or 1.0
-
-
-def _key_instants(pins: Sequence[Pin], lanes: Iterable[Lane]) -> list[float]:
-    """Return the sorted times around which to draw full detail: violations, or else role changes and faults."""
-    if pins:
-        return sorted(pin.at_s for pin in pins)
-    return sorted({span.from_s for lane in lanes for span in lane.spans})
-
-
-def _with_margin(window: tuple[float, float], from_s: float, to_s: float) -> tuple[float, float]:
-    """Return the (start, end) of `window`, padded on both sides within the axis from `from_s` to `to_s`."""
-    since_s, until_s = window
-    margin_s = max((until_s - since_s) * MARGIN, (to_s - from_s) / MIN_MARGIN_PARTS)
-    return max(from_s, since_s - margin_s), min(to_s, until_s + margin_s)
+def _bars(lane: Lane) -> Iterator[Span]:
+    return itertools.chain(lane.spans, *lane.faults)
 
 
 def _idle_periods(
-    evidence: Evidence, lanes: Sequence[Lane], pins: Iterable[Pin], to_s: float
+    evidence: Evidence, lanes: Sequence[Lane], pin: Pin | None, to_s: float
 ) -> Iterator[tuple[float, float]]:
     """Yield (start, end) of each long period without an acknowledged operation or a change of a node or link."""
-    busy_s = [0.0, to_s, *(pin.at_s for pin in pins), *(op.completed_s for op in evidence.history if op.ok)]
+    busy_s = [0.0, to_s, pin.at_s if pin else to_s, *(op.completed_s for op in evidence.history if op.ok)]
     for lane in lanes:
-        if lane.group in (Group.NODES, Group.APPLICATIONS, Group.FAULTS, Group.EVIDENCE):
-            busy_s += [at_s for span in lane.spans for at_s in (span.from_s, span.to_s)]
+        if lane.group in (Group.NODES, Group.APPLICATIONS, Group.NETWORK, Group.EVIDENCE):
+            busy_s += [at_s for span in _bars(lane) for at_s in (span.from_s, span.to_s)]
             busy_s += [mark.at_s for mark in lane.marks]
     for since_s, until_s in itertools.pairwise(sorted(at_s for at_s in busy_s if at_s <= to_s)):
         if until_s - since_s >= max(MIN_IDLE_S, MIN_IDLE_SHARE * to_s):
@@ -135,14 +163,14 @@ def _round_lanes(evidence: Evidence, violation: CheckResult | None) -> list[Lane
         kind = "round suspect" if ended is failed else "round"
         text = f"round {number}: {ended.round}"
         spans.append(Span(ended.since_s, ended.at_s, kind, text, f"{number}: {ended.round.name}"))
-    return [Lane(group=Group.ROUNDS, spans=tuple(spans))] if spans else []
+    return [Lane(group=Group.ROUNDS, name="round", spans=tuple(spans))] if spans else []
 
 
-def _last_active_s(lane: Lane, pins: Sequence[Pin]) -> float:
-    """Return a sort key for a chart lane of faults: the latest end of a fault begun by the first violation, or 0."""
-    if not pins:
-        return 0.0
-    return max((span.to_s for span in lane.spans if span.from_s <= pins[0].at_s), default=0.0)
+def _outage_lanes(violation: CheckResult | None) -> Iterator[Lane]:
+    if violation and violation.since_s is not None and violation.at_s is not None:
+        label = f"progress was due from {violation.since_s:.2f} s on"
+        bar = Span(violation.since_s, violation.at_s, "outage", violation.reason, label)
+        yield Lane(group=Group.EVIDENCE, name="outage", spans=(bar,))
 
 
 def _since(lane: Lane, from_s: float) -> Lane:

@@ -1,7 +1,7 @@
 """The lanes for client operations, throughput and latency.
 
-An operation gets its own labelled lane if a result cites it or a scenario issues it directly. All others share rows:
-a client keeps its row until its last operation, and then another client reuses it.
+An operation gets its own labelled lane if the violation cites it or, if none is cited, a scenario issues it directly.
+All others share rows: a client keeps its row until its last operation, and then another client reuses it.
 """
 
 import itertools
@@ -15,13 +15,18 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome
 from bench.core.text import phrases
 from bench.core.text.event_listing import MAX_LISTED
-from bench.core.verdict import CheckResult, OperationRef
+from bench.core.timeline import RoundEnded
+from bench.core.verdict import CheckResult, OperationRef, Verdict
 from bench.report.shapes import Column, Group, Lane, Level, Span
 from faults.phrases import counted
 
 MAX_OWN_LANES = 8
-"""The maximum number of operations with a lane of their own. Cited and scenario operations count separately."""
-BUCKETS_PER_LANE = 160
+"""The maximum number of a scenario's operations with a lane of their own."""
+MAX_CITED = 4
+"""The same for the operations that a violation cites. More would push the nodes off the screen."""
+MIN_BUCKETS = 160
+MAX_BUCKETS = 2000
+BUCKETS_PER_S = 2
 MAX_NAMES_PER_ROW = 2
 """A row with more clients has no name, because the margin is narrow."""
 MIN_LATENCY_S = 1e-5
@@ -30,16 +35,20 @@ MIN_LATENCY_S = 1e-5
 class ClientLanes:
     """Builds the chart lanes for the client operations, throughput and latency between `from_s` and `to_s`."""
 
-    def __init__(self, evidence: Evidence, violations: Iterable[CheckResult], from_s: float, to_s: float) -> None:
+    def __init__(self, evidence: Evidence, violation: CheckResult | None, from_s: float, to_s: float) -> None:
         self._evidence = evidence
         self._from_s = from_s
         self._to_s = to_s
-        notes = _notes_of_cited(violations)
-        operations = [op for op in evidence.history if op.invoked_s < to_s and op.completed_s > from_s]
+        references = violation.operations[-MAX_CITED:] if violation else ()
+        notes = {_key(cited): cited.note for cited in references}
+        is_contradiction = violation is not None and violation.verdict is Verdict.INVALID
+        self._wrong = _key(references[-1]) if references and is_contradiction else None
+        operations = [op for op in evidence.history if op.invoked_s <= to_s and op.completed_s > from_s]
         self.cited = [(op, notes[_key(op)]) for op in operations if _key(op) in notes] if notes else []
-        """The operations that violations cite, each with a note on its legal results."""
+        """The operations that the violation cites, each with a note on its legal results."""
         rest = [op for op in operations if _key(op) not in notes] if notes else operations
-        self.scripted = _scripted(rest)
+        has_rounds = any(evidence.records(RoundEnded))
+        self.scripted = [] if notes or has_rounds else _scripted(rest)
         """The operations of clients that sent only a few, which are presumably the scenario's own."""
         scripted_clients = {op.client for op in self.scripted}
         self.background = [op for op in rest if op.client not in scripted_clients]
@@ -47,22 +56,20 @@ class ClientLanes:
 
     def lanes(self, individual: Collection[int]) -> Iterator[Lane]:
         """Yield the clients' chart lanes. `individual` indexes the `background` operations that get their own bars."""
-        for op, note in self.cited:
-            yield from self._own_lane(op, Group.EVIDENCE, note)
+        for op, note in sorted(self.cited, key=lambda cited: _key(cited[0]) == self._wrong):
+            yield self._own_lane(op, Group.EVIDENCE, note)
         for op in self.scripted:
-            yield from self._own_lane(op, Group.SCENARIO)
+            yield self._own_lane(op, Group.SCENARIO)
         chosen = {id(self.background[index]) for index in individual}
         for row in _rows(self.background):
             yield Lane(group=Group.CLIENTS, name=_row_label(row), spans=tuple(self._bars(row, chosen)))
         yield from self._charts()
 
-    def _own_lane(self, op: Operation, group: Group, note: str = "") -> Iterator[Lane]:
+    def _own_lane(self, op: Operation, group: Group, note: str = "") -> Lane:
         bar = self._bar(op)
-        bar = bar._replace(kind=f"{bar.kind} alone", label=phrases.operation(op))
-        yield Lane(group=group, name=f"client {op.client}", spans=(bar,))
-        if note:
-            note_bar = bar._replace(kind="could-see", label=note)
-            yield Lane(group=group, spans=(note_bar,))
+        kind = "wrong" if _key(op) == self._wrong else bar.kind
+        label = f"{phrases.operation(op)}; {note}" if note else phrases.operation(op)
+        return Lane(group=group, name=f"client {op.client}", spans=(bar._replace(kind=f"{kind} alone", label=label),))
 
     def _bars(self, row: Iterable[Operation], chosen: Collection[int]) -> Iterator[Span]:
         """Yield a bar for each operation whose `id()` is in `chosen`, and merged bars for the similar ones between."""
@@ -84,7 +91,8 @@ class ClientLanes:
 
     def _charts(self) -> Iterator[Lane]:
         since_s = self._from_s
-        bucket_s = (self._to_s - self._from_s) / BUCKETS_PER_LANE
+        length_s = self._to_s - self._from_s
+        bucket_s = length_s / min(max(length_s * BUCKETS_PER_S, MIN_BUCKETS), MAX_BUCKETS)
         latencies: dict[int, list[float]] = defaultdict(list)
         for op in self._evidence.history:
             if op.outcome is Outcome.OK and since_s <= op.completed_s < self._to_s:
@@ -115,7 +123,7 @@ def _throughput_lane(buckets: Buckets, gap: tuple[Span, ...]) -> Lane:
     rates = {(from_s, to_s): len(latencies) / (to_s - from_s) for (from_s, to_s), latencies in buckets.items()}
     peak = max(rates.values())
     columns = [Column(*span, 0.0, rate / peak, f"{rate:.3g} acknowledged per second") for span, rate in rates.items()]
-    return Lane(group=Group.RATE, columns=tuple(columns), spans=gap, levels=(Level(1.0, f"{peak:.3g}/s"),))
+    return Lane(group=Group.RATE, name="throughput", columns=tuple(columns), spans=gap)
 
 
 def _latency_lane(buckets: Buckets) -> Lane:
@@ -155,17 +163,6 @@ def _scripted(operations: Sequence[Operation]) -> list[Operation]:
     counts = Counter(op.client for op in operations)
     scripted = [op for op in operations if counts[op.client] <= MAX_LISTED]
     return scripted if len(scripted) <= MAX_OWN_LANES else []
-
-
-def _notes_of_cited(violations: Iterable[CheckResult]) -> dict[tuple[int, float], str]:
-    """Choose the operations in violations that get their own chart lanes. Return {(client, invocation time): note}."""
-    notes: dict[tuple[int, float], str] = {}
-    for result in violations:
-        for cited in reversed(result.operations):  # The last has the wrong response.
-            key = _key(cited)
-            if key in notes or len(notes) < MAX_OWN_LANES:
-                notes[key] = cited.note or notes.get(key, "")
-    return notes
 
 
 def _key(op: Operation | OperationRef) -> tuple[int, float]:

@@ -2,12 +2,13 @@
 
 The plot is always `WIDTH` units wide. Zooming stretches the shapes in `g.time`. Labels are in `g.words`, which is not
 stretched; each carries the range in which it may be placed. Idle periods get only a narrow strip of the axis.
+The first `g.section` has the main lanes. Each of the others has a folded group, which the script shows on request.
 """
 
 import bisect
 import itertools
 import math
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from html import escape
 from statistics import median
 from typing import NamedTuple
@@ -17,18 +18,16 @@ from bench.report.shapes import Chart, Column, CommitStep, Group, Lane, Mark, Sp
 
 WIDTH = 1000
 """The width of the plot. It must match chart.js."""
-LEFT = 130
+LEFT = 96
 """The width of the lane names."""
 RIGHT = 10
 """The width of the right margin. It must match chart.js."""
-CHAR_WIDTH = 6.1
-"""Approximate; must match chart.js."""
+CHAR_WIDTH = 6.3
+"""An estimate. chart.js measures the labels instead."""
 LINE_HEIGHT = 15
-MAX_LABEL_CHARS = 110
-"""The length to which a violation's label is cut. Its tooltip has the whole text."""
+MAX_NAME_CHARS = 14
 MAX_TICKS = 10
-LEGEND_WIDTH = 680
-"""Narrow enough for small screens."""
+LEGEND_WIDTH = 880
 MIN_ARROW_WIDTH = 3
 """Messages are hidden until the zoom makes a typical arrow this wide."""
 MAX_VISIBLE_MESSAGES = 150
@@ -38,69 +37,75 @@ IDLE_SHARE = 0.05
 MIN_SHAPE_WIDTH = 0.001
 """The width of a shape without a duration, because SVG omits an empty shape."""
 
-# A node's lane, in units from its top.
-ROLE_TOP = 2
-ROLE_BOTTOM = 20
-ROLE_BASELINE = 15
-FAULT_TOP = 22
-FAULT_HEIGHT = 12
-FAULT_BASELINE = 32
-COMMITS_BOTTOM = 33
-COMMITS_HEIGHT = 10
-# The other lanes.
-LABEL_BASELINE = 12
+AXIS_HEIGHT = 32
+FAULT_ROW_HEIGHT = 16
+LANE_GAP = 6
+"""The space below a lane that can have faults."""
 
 
 class LaneStyle(NamedTuple):
-    title: str
+    """The measures of a lane without its faults, in units from its top."""
+
     height: int
-    above: int = 0
-    """The part of the height reserved for labels above the bars."""
+    bar_top: int
+    bar_height: int
+    baseline: int = 0
+    has_free_labels: bool = False
+    """Whether a label lies outside its bar, and may be wider."""
 
 
+PROGRAM_STYLE = LaneStyle(18, 0, 18, 13)
 LANE_STYLES = {
-    Group.ROUNDS: LaneStyle("rounds", 18),
-    Group.NODES: LaneStyle("nodes", 36),
-    Group.APPLICATIONS: LaneStyle("applications", 36),
-    Group.FAULTS: LaneStyle("faults", 16),
-    Group.LOGS: LaneStyle("log lines", 12),
-    Group.LINKS: LaneStyle("traffic", 12),
-    Group.EVIDENCE: LaneStyle("operations that show the violation", 28, LINE_HEIGHT),
-    Group.SCENARIO: LaneStyle("scenario operations", 28, LINE_HEIGHT),
-    Group.CLIENTS: LaneStyle("client operations", 11),
-    Group.RATE: LaneStyle("acknowledged reads and writes", 54, LINE_HEIGHT),
-    Group.LATENCY: LaneStyle("latency", 50),
+    Group.ROUNDS: LaneStyle(20, 0, 16, 12),
+    Group.EVIDENCE: LaneStyle(28, 16, 7, 11, has_free_labels=True),
+    Group.NETWORK: LaneStyle(0, 0, 16),
+    Group.NODES: PROGRAM_STYLE,
+    Group.APPLICATIONS: PROGRAM_STYLE,
+    Group.SCENARIO: LaneStyle(22, 15, 4, 11, has_free_labels=True),
+    Group.RATE: LaneStyle(22, 2, 18, 15),
+    Group.CLIENTS: LaneStyle(14, 2, 10),
+    Group.LATENCY: LaneStyle(124, 6, 112),
+    Group.LINKS: LaneStyle(14, 2, 10),
+    Group.COMMITS: LaneStyle(20, 1, 18),
+    Group.LOGS: LaneStyle(14, 1, 12),
 }
+WRONG_STYLE = LaneStyle(34, 5, 7, 25, has_free_labels=True)
+"""The lane of a wrong response. Its label is below the bar, clear of the lines from the operations above."""
+FOLDED = {
+    Group.CLIENTS: "operations of each client",
+    Group.LATENCY: "latency, from the median to the maximum",
+    Group.LINKS: "traffic on each link",
+    Group.COMMITS: "commit index",
+    Group.LOGS: "number of log lines",
+}
+"""The heading of each group that is hidden at first."""
+WITH_FAULTS = (Group.NETWORK, Group.NODES, Group.APPLICATIONS)
 LEGEND_TEXTS = {
+    "wrong": "wrong response",
+    "fault": "fault",
     "leader": "leader",
     "follower": "follower",
     "candidate": "candidate",
-    "role": "another role, or none",
-    "running": "running",
+    "silent": "old status",
     "down": "down",
     "exited": "exited by itself",
     "ok": "acknowledged",
     "refused": "refused: condition not met",
     "failed": "failed",
-    "unknown": "no response: outcome unknown",
-    "idle": "skipped: nothing succeeded or changed",
+    "unknown": "outcome unknown",
+    "idle": "idle, shortened",
     "carried": "carried bytes",
     "dialled": "short or failed connections",
-    "opened": "a connection opened",
-    "closed": "a connection closed",
-    "vote": "a vote",
-    "start": "a restart",
-    "order": "operator action or snapshot",
-    "commits": "commit index",
-    "message": "a message (zoom in); the dot marks its arrival",
+    "mark": "event",
+    "message": "vote",
 }
 """The legend text for each CSS class."""
-LEGEND_LINE_LENGTHS = {"vote": 0, "start": 0, "order": 0, "opened": 0, "closed": 0, "message": 10}
+LEGEND_LINE_LENGTHS = {"mark": 0, "message": 10}
 """The CSS classes that the legend shows as a line instead of a box. Length 0 draws a dot."""
 
 
 def svg(chart: Chart, styles: str = "") -> str:
-    """Render the chart. For a standalone file, pass the contents of chart.css as `styles`."""
+    """Render the chart. For a standalone file, which has no folded lanes, pass the text of chart.css as `styles`."""
     return "".join(_Drawing(chart).document(styles))
 
 
@@ -113,13 +118,7 @@ def ticks(from_s: float, to_s: float) -> Iterator[float]:
         yield index * step
 
 
-FREE = ' data-free=""'
-"""The attribute of a label that may be wider than its span."""
 HIDDEN = ' display="none"'
-BELOW_ROLE = ("pause", "fault", "cut")
-"""Faults during which a node keeps its role. They are drawn below the role."""
-PROGRAMS = (Group.NODES, Group.APPLICATIONS)
-"""The lanes with two rows: a role or a state, and faults."""
 
 
 def _axis(chart: Chart) -> Iterator[tuple[float, float]]:
@@ -139,35 +138,24 @@ class _Drawing:
     def __init__(self, chart: Chart) -> None:
         self.chart = chart
         self.axis = list(_axis(chart))
-        self.top = LINE_HEIGHT * (len(chart.pins) + 1) + 6
-        self.lanes: list[tuple[Lane, int]] = []
-        """Each lane with the y of its top."""
-        self.titles: dict[Group, int] = {}
-        y = self.top
-        for lane in chart.lanes:
-            if lane.group not in self.titles:
-                self.titles[lane.group] = y + LINE_HEIGHT
-                y += LINE_HEIGHT + 5
-            self.lanes.append((lane, y))
-            y += LANE_STYLES[lane.group].height
-        self.bottom = y + 4
         self.kinds: set[str] = set()
-        """The CSS classes used so far, for the legend."""
+        """The CSS classes that the current section has used, for its legend."""
 
     def document(self, styles: str) -> Iterator[str]:
         chart = self.chart
+        main, height = self._section([lane for lane in chart.lanes if lane.group not in FOLDED], AXIS_HEIGHT)
         window = ' data-broke="{:.6f} {:.6f}"'.format(*chart.violation_window) if chart.violation_window else ""
-        plot = "".join(self._plot())
-        legend, height = self._legend()
         size = f'width="{LEFT + WIDTH + RIGHT}" height="{height}" viewBox="0 0 {LEFT + WIDTH + RIGHT} {height}"'
         yield f'<svg xmlns="http://www.w3.org/2000/svg" class="chart" {size} data-from="{chart.from_s:.6f}" '
         axis = ",".join(f"{at_s:.6f} {_number(x)}" for at_s, x in self.axis)
         yield f'data-to="{chart.to_s:.6f}" data-axis="{axis}"{window}>'
         if styles:
             yield f'<style>{styles}</style><rect class="ground" width="100%" height="100%"/>'
-        yield f'<svg class="plot" x="{LEFT}" width="{WIDTH}" height="{self.bottom}">{plot}</svg>'
-        yield from self._names()
-        yield f"{legend}</svg>"
+        yield f'<g class="section" data-height="{height}">{main}</g>'
+        if not styles:
+            yield from self._folded_sections()
+        yield from self._time_axis()
+        yield "</svg>"
 
     def position(self, at_s: float) -> float:
         """Return the x coordinate of a time. Times outside the axis are extrapolated from its first or last segment."""
@@ -181,29 +169,52 @@ class _Drawing:
     def width(self, shape: Span | Column) -> str:
         return _number(self.position(shape.to_s) - self.position(shape.from_s) or MIN_SHAPE_WIDTH)
 
-    # Beside and below the plot
+    # Sections
 
-    def _names(self) -> Iterator[str]:
-        for group, baseline in self.titles.items():
-            yield f'<text class="title" x="{LEFT}" y="{baseline}">{LANE_STYLES[group].title}</text>'
-        for lane, top in self.lanes:
-            _, height, above = LANE_STYLES[lane.group]
-            if lane.name:
-                middle = top + (ROLE_BASELINE if lane.group in PROGRAMS else height // 2 + 4)
-                yield f'<text class="name" x="{LEFT - 8}" y="{middle}">{_text(lane.name)}</text>'
-            for level in lane.levels:
-                y = top + height - level.height * (height - above) + 3
-                yield f'<text class="level" x="{LEFT - 8}" y="{y:g}">{_text(level.label)}</text>'
+    def _folded_sections(self) -> Iterator[str]:
+        for group, heading in FOLDED.items():
+            if lanes := [lane for lane in self.chart.lanes if lane.group is group]:
+                content, height = self._section(lanes, LINE_HEIGHT + 4)
+                yield f'<g class="section" data-fold="{group}" data-height="{height}"{HIDDEN}>'
+                yield f'<text class="title" x="{LEFT}" y="{LINE_HEIGHT - 2}">{heading}</text>{content}</g>'
 
-    def _legend(self) -> tuple[str, int]:
-        """Return the legend's SVG, with the chart's notes on omissions, and the total height of the picture."""
+    def _section(self, lanes: Sequence[Lane], top: int) -> tuple[str, int]:
+        """Return the SVG of these lanes with their names and legend, and the y at which it ends."""
+        self.kinds = set()
+        *tops, bottom = itertools.accumulate(map(_height, lanes), initial=top + 4)
+        placed = list(zip(lanes, tops, strict=True))
+        names = "".join(name for lane, y in placed for name in self._names(lane, y))
+        labels = "".join(label for lane, y in placed for label in self._labels(lane, y))
+        shapes = "".join(self._shapes(placed, top, bottom))
+        plot = f'<g class="time">{shapes}</g><g class="words">{labels}</g>'
+        place = f'x="{LEFT}" width="{WIDTH}" height="{bottom}" data-top="{top}"'
+        legend, end = self._legend({lane.group for lane in lanes}, bottom)
+        return f'{names}<svg class="plot" {place}>{plot}</svg>{legend}', end
+
+    def _names(self, lane: Lane, top: int) -> Iterator[str]:
+        style = _style(lane)
+        kind = "name"
+        if lane.group in WITH_FAULTS:
+            yield f'<rect class="rule" y="{top - LANE_GAP // 2}" width="100%" height="1"/>'
+            kind += " affected" if self.chart.pin and self.chart.pin.node == lane.name else " program"
+        if lane.name:
+            middle = top + style.bar_top + style.bar_height // 2 + 4
+            is_long = len(lane.name) > MAX_NAME_CHARS
+            squeeze = f' textLength="{LEFT - 10}" lengthAdjust="spacingAndGlyphs"' if is_long else ""
+            yield f'<text class="{kind}" x="{LEFT - 8}" y="{middle}"{squeeze}>{_text(lane.name)}</text>'
+        for level in lane.levels:
+            y = top + style.bar_top + (1 - level.height) * style.bar_height + 3
+            yield f'<text class="level" x="{LEFT - 8}" y="{y:g}">{_text(level.label)}</text>'
+
+    def _legend(self, groups: set[Group], top: int) -> tuple[str, int]:
+        """Return a section's legend with the notes on omissions in its `groups`, and the y at which it ends."""
         drawn = []
         x = float(LEFT)
-        y = self.bottom + LINE_HEIGHT
+        y = top + LINE_HEIGHT
         for kind, text in LEGEND_TEXTS.items():
             if kind not in self.kinds:
                 continue
-            width = len(text) * CHAR_WIDTH + 32
+            width = len(text) * CHAR_WIDTH + 30
             if x + width > LEFT + LEGEND_WIDTH:
                 x = float(LEFT)
                 y += LINE_HEIGHT
@@ -214,108 +225,102 @@ class _Drawing:
                 key = f'<rect class="{kind}" x="{x:g}" y="{y - 9}" width="10" height="10"/>'
             drawn.append(f'{key}<text x="{x + 15:g}" y="{y}">{text}</text>')
             x += width
-        for sentence in self.chart.omissions:
+        for group in sorted(groups.intersection(self.chart.omissions)):
             y += LINE_HEIGHT
-            drawn.append(f'<text x="{LEFT}" y="{y}">{_text(sentence)}</text>')
-        return "".join(drawn), y + 8
+            drawn.append(f'<text x="{LEFT}" y="{y}">{_text(self.chart.omissions[group])}</text>')
+        return f'<g class="legend">{"".join(drawn)}</g>', y + 8
 
-    # The plot
-
-    def _plot(self) -> Iterator[str]:
+    def _time_axis(self) -> Iterator[str]:
+        yield f'<g class="axis"><rect class="ground" width="100%" height="{AXIS_HEIGHT}"/>'
+        yield f'<svg class="plot" x="{LEFT}" width="{WIDTH}" height="{AXIS_HEIGHT}" data-top="{AXIS_HEIGHT - 4}">'
         yield '<g class="ticks">'
-        yield from self._ticks()
-        yield '</g><g class="time">'
-        yield from self._shapes()
-        yield '</g><g class="words">'
-        yield from self._all_labels()
-        yield "</g>"
-
-    def _ticks(self) -> Iterator[str]:
+        free_x = 0.0
         for at_s in ticks(self.chart.from_s, self.chart.to_s):
-            if any(since_s < at_s < until_s for since_s, until_s in self.chart.idle):
-                continue
-            yield f'<path d="M{self.x(at_s)} {self.top}V{self.bottom}"/>'
-            yield f'<text x="{self.x(at_s)}" dx="3" y="{self.top - 5}">{at_s:g} s</text>'
+            text = f"{at_s:g} s"
+            x = self.position(at_s)
+            right = x + len(text) * CHAR_WIDTH + 6
+            is_idle = any(self.position(since_s) < right and at_s < until_s for since_s, until_s in self.chart.idle)
+            if free_x <= x and right <= WIDTH and not is_idle:
+                yield f'<path d="M{x:g} {AXIS_HEIGHT}v-12"/><text x="{x + 3:g}" y="{AXIS_HEIGHT - 4}">{text}</text>'
+                free_x = right
+        yield '</g><g class="time">'
+        yield from self._pin(2, AXIS_HEIGHT)
+        yield '</g><g class="words">'
+        if pin := self.chart.pin:
+            yield self._label(Span(pin.at_s, pin.at_s, "broken", label=pin.text), 13, None)
+        yield from (self._label(span, AXIS_HEIGHT - 4, span.to_s) for span in self._idle_spans())
+        yield "</g></svg></g>"
 
-    def _shapes(self) -> Iterator[str]:
-        height = self.bottom - self.top
-        faults = [span for lane in self.chart.lanes if lane.group is Group.FAULTS for span in lane.spans]
-        for fault in faults:
-            yield self._rect(Span(fault.from_s, fault.to_s, "band", fault.text), self.top, height)
-        for lane, top in self.lanes:
-            if lane.group in PROGRAMS:
-                yield from self._node_lane(lane, top)
-            else:
-                yield from self._plain_lane(lane, top)
-        yield from self._messages()
-        for span in self._idle_spans():
-            yield self._rect(span, self.top, height)
-        for row, pin in enumerate(self.chart.pins, 1):
-            y = LINE_HEIGHT * row + 2
-            yield f'<path class="pin" d="M{self.x(pin.at_s)} {y}V{self.bottom}">{_title(pin.text)}</path>'
+    # Shapes
 
-    def _all_labels(self) -> Iterator[str]:
-        for row, pin in enumerate(self.chart.pins, 1):
-            label = pin.text if len(pin.text) <= MAX_LABEL_CHARS else f"{pin.text[:MAX_LABEL_CHARS]}..."
-            span = Span(pin.at_s, pin.at_s, "broken", label=label)
-            yield self._label(span, LINE_HEIGHT * row - 2, free=True)
-        for lane, top in self.lanes:
-            yield from self._labels(lane, top)
-        for span in self._idle_spans():
-            yield self._label(span, self.top + LINE_HEIGHT, free=False)
+    def _shapes(self, placed: Sequence[tuple[Lane, int]], top: int, bottom: int) -> Iterator[str]:
+        yield from (self._rect(span, top, bottom - top) for span in self._idle_spans())
+        yield from self._contradictions([(lane, y) for lane, y in placed if lane.group is Group.EVIDENCE])
+        for lane, y in placed:
+            yield from self._lane(lane, y)
+        if tops := {lane.name: y for lane, y in placed if lane.group is Group.NODES}:
+            yield from self._messages(tops)
+        yield from self._pin(top, bottom)
+
+    def _pin(self, top: int, bottom: int) -> Iterator[str]:
+        if pin := self.chart.pin:
+            yield f'<path class="pin" d="M{self.x(pin.at_s)} {top}V{bottom}">{_title(pin.text)}</path>'
+
+    def _contradictions(self, cited: Sequence[tuple[Lane, int]]) -> Iterator[str]:
+        """Yield a line from each cited operation to the last one, if that has a wrong response."""
+        if not cited or _style(cited[-1][0]) is not WRONG_STYLE:
+            return
+        *others, (wrong, wrong_top) = cited
+        end = f"V{wrong_top + WRONG_STYLE.bar_top + WRONG_STYLE.bar_height / 2}H{self.x(wrong.spans[0].from_s)}"
+        for lane, top in others:
+            start = f"M{self.x(lane.spans[0].from_s)} {top + _style(lane).bar_top}"
+            yield f'<path class="contradiction" d="{start}{end}">{_title("these contradict each other")}</path>'
 
     def _idle_spans(self) -> Iterator[Span]:
         for since_s, until_s in self.chart.idle:
             length = f"{until_s - since_s:.0f} s"
             yield Span(since_s, until_s, "idle", f"{length} in which nothing succeeded or changed", f"+{length}")
 
-    def _node_lane(self, lane: Lane, top: int) -> Iterator[str]:
+    def _lane(self, lane: Lane, top: int) -> Iterator[str]:
+        style = _style(lane)
+        y = top + style.bar_top
         if lane.steps:
-            yield self._commits(lane.steps, top + COMMITS_BOTTOM)
-        for span in lane.spans:
-            if span.kind in BELOW_ROLE:
-                yield self._rect(span, top + FAULT_TOP, FAULT_HEIGHT)
-            else:
-                yield self._rect(span, top + ROLE_TOP, ROLE_BOTTOM - ROLE_TOP)
-        yield from (self._mark(lane, mark, top + ROLE_BOTTOM) for mark in lane.marks)
+            yield self._commits(lane.steps, y + style.bar_height, style.bar_height)
+        kind = "ok column" if lane.group is Group.RATE else "column"
+        yield from (self._column(column, kind, y, style.bar_height) for column in lane.columns)
+        yield from (self._rect(span, y, style.bar_height) for span in lane.spans)
+        for row, row_top in _fault_rows(lane, top):
+            yield from (self._rect(span, row_top + 1, FAULT_ROW_HEIGHT - 2) for span in row)
+        for mark in lane.marks:  # A connection often opens as another closes, so each kind has its own half.
+            yield self._mark(lane, mark, y + {"opened": 2, "closed": 8}.get(mark.kind, 0))
 
     def _mark(self, lane: Lane, mark: Mark, y: int) -> str:
-        self.kinds.add(mark.kind)
+        self.kinds.add("mark")
         title = _title(f"{lane.name} {mark.text}, {mark.at_s:.4f}")
         return f'<path class="mark {mark.kind}" d="M{self.x(mark.at_s)} {y}h0">{title}</path>'
 
-    def _commits(self, steps: Iterable[CommitStep], bottom: int) -> str:
-        self.kinds.add("commits")
+    def _commits(self, steps: Iterable[CommitStep], bottom: int, height: int) -> str:
         highest = max((step.commit_index for lane in self.chart.lanes for step in lane.steps), default=1)
         segments = []
         for step in steps:
-            y = bottom - COMMITS_HEIGHT * step.commit_index / highest
+            y = bottom - height * step.commit_index / highest
             segments.append(f"H{self.x(step.at_s)}V{_number(y)}")
-        return f'<path class="commits" d="M0 {bottom}{"".join(segments)}H{WIDTH}V{bottom}z"/>'
+        return f'<path class="column" d="M0 {bottom}{"".join(segments)}H{WIDTH}V{bottom}z"/>'
 
-    def _plain_lane(self, lane: Lane, top: int) -> Iterator[str]:
-        _, height, above = LANE_STYLES[lane.group]
-        yield from (self._column(column, top + above, height - above) for column in lane.columns)
-        if lane.group is Group.ROUNDS:  # A round's bar lies behind all lanes.
-            height = self.bottom - top
-        yield from (self._rect(span, top + above + 1, height - above - 2) for span in lane.spans)
-        for mark in lane.marks:  # A connection often opens as another closes, so each kind has its own half.
-            yield self._mark(lane, mark, top + height // 3 * (2 if mark.kind == "closed" else 1))
-
-    def _column(self, column: Column, top: int, height: int) -> str:
+    def _column(self, column: Column, kind: str, top: int, height: int) -> str:
+        self.kinds.update(kind.split())
         bar_height = max(column.high - column.low, 2 / height) * height
         y = top + height - column.low * height - bar_height
         width = self.width(column)
         place = f'x="{self.x(column.from_s)}" y="{_number(y)}" width="{width}" height="{_number(bar_height)}"'
-        return f'<rect class="column" {place}>{_title(column.text)}</rect>'
+        return f'<rect class="{kind}" {place}>{_title(column.text)}</rect>'
 
     def _rect(self, span: Span, y: int, height: int) -> str:
         self.kinds.add(span.kind.partition(" ")[0])
         place = f'x="{self.x(span.from_s)}" y="{y}" width="{self.width(span)}" height="{height}"'
         return f'<rect class="{span.kind}" {place}>{_title(span.text)}</rect>'
 
-    def _messages(self) -> Iterator[str]:
-        tops = {lane.name: top for lane, top in self.lanes if lane.group is Group.NODES}
+    def _messages(self, tops: dict[str, int]) -> Iterator[str]:
         heads = []
         window_s = self._message_window_s()
         hidden = HIDDEN if window_s < self.chart.to_s - self.chart.from_s else ""
@@ -325,8 +330,8 @@ class _Drawing:
                 continue
             # Connect the facing edges of the bars, to keep clear of their labels.
             goes_down = tops[message.source] < tops[message.target]
-            from_y = tops[message.source] + (ROLE_BOTTOM if goes_down else ROLE_TOP)
-            to_y = tops[message.target] + (ROLE_TOP if goes_down else ROLE_BOTTOM)
+            from_y = tops[message.source] + (PROGRAM_STYLE.height if goes_down else 0)
+            to_y = tops[message.target] + (0 if goes_down else PROGRAM_STYLE.height)
             line = f"M{self.x(message.sent_s)} {from_y}L{self.x(message.arrived_s)} {to_y}"
             yield f'<path class="message" d="{line}">{_title(message.text)}</path>'
             heads.append(f"M{self.x(message.arrived_s)} {to_y}h0")
@@ -348,29 +353,43 @@ class _Drawing:
     # Labels
 
     def _labels(self, lane: Lane, top: int) -> Iterator[str]:
+        style = _style(lane)
         for span in lane.spans:
-            if not span.label:
-                continue
-            if lane.group not in PROGRAMS:
-                baseline = LABEL_BASELINE
-            elif span.kind in BELOW_ROLE:
-                baseline = FAULT_BASELINE
-            else:
-                baseline = ROLE_BASELINE
-            yield self._label(span, top + baseline, free=LANE_STYLES[lane.group].above > 0)
+            if span.label:
+                yield self._label(span, top + style.baseline, None if style.has_free_labels else span.to_s)
+        for row, row_top in _fault_rows(lane, top):
+            # A fault may last only milliseconds, so its label extends to the next one.
+            limits_s = [*(span.from_s for span in row), self.chart.to_s][1:]
+            for span, limit_s in zip(row, limits_s, strict=True):
+                yield self._label(span, row_top + FAULT_ROW_HEIGHT - 4, limit_s)
 
-    def _label(self, span: Span, y: int, *, free: bool) -> str:
-        """Return the SVG for a bar's label. A label wider than its bar is hidden, unless `free` lets it overflow."""
-        x = self.position(span.from_s)
-        width = len(span.label) * CHAR_WIDTH + 6
-        left = max(0.0, min(x, WIDTH - width))
-        place = f'x="{_number(left + 3)}" y="{y}"'
+    def _label(self, span: Span, y: int, limit_s: float | None) -> str:
+        """Return the SVG for a bar's label, hidden unless it ends by `limit_s`. None gives it the whole row."""
+        x = max(0.0, self.position(span.from_s))
+        width = len(span.label) * CHAR_WIDTH + 8
         bounds = f'data-x="{_number(x)}" data-to="{self.x(span.to_s)}"'
-        if free:
-            bounds += FREE
-        elif self.position(span.to_s) - max(x, 0) < width:
-            bounds += HIDDEN
-        return f'<text class="{span.kind}" {place} {bounds}>{_text(span.label)}</text>'
+        if limit_s is not None:
+            bounds += f' data-limit="{self.x(limit_s)}"'
+            if x + width > self.position(limit_s):
+                bounds += HIDDEN
+        elif x + width > WIDTH:
+            x = max(0.0, x - width)
+        return f'<text class="{span.kind}" x="{_number(x + 4)}" y="{y}" {bounds}>{_text(span.label)}</text>'
+
+
+def _style(lane: Lane) -> LaneStyle:
+    is_wrong = lane.group is Group.EVIDENCE and "wrong" in lane.spans[0].kind.split()
+    return WRONG_STYLE if is_wrong else LANE_STYLES[lane.group]
+
+
+def _height(lane: Lane) -> int:
+    gap = LANE_GAP if lane.group in WITH_FAULTS else 0
+    return _style(lane).height + FAULT_ROW_HEIGHT * len(lane.faults) + gap
+
+
+def _fault_rows(lane: Lane, top: int) -> Iterator[tuple[Sequence[Span], int]]:
+    """Return each row of a lane's faults with the y of its top."""
+    return zip(lane.faults, itertools.count(top + _style(lane).height, FAULT_ROW_HEIGHT))
 
 
 def _number(value: float) -> str:

@@ -1,6 +1,6 @@
 """The log in the HTML report: a lane for each node's lines, and the rows that static/page.js lists. Pure."""
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
@@ -9,8 +9,12 @@ from bench.core.evidence import Evidence, LogLine
 from bench.core.text.events import of_faults
 from bench.core.text.phrases import without_middle, xml_safe
 from bench.core.timeline import Status
+from bench.report.fault_bars import effective_periods
+from bench.report.link_matrix import link_label
 from bench.report.shapes import Chart, Column, Group, Lane, closest
-from faults.phrases import counted, in_term
+from faults.kinds.links import LinkFault
+from faults.links import UP
+from faults.phrases import counted
 
 MAX_LINES = 40_000
 """The limit for log lines in a report. More would make it slow to open, and too large to attach."""
@@ -25,10 +29,14 @@ FULL_BUCKET = 20
 class LogRow(NamedTuple):
     at_s: float
     source: str
-    """A node or an application, or "" for a fault."""
+    """A node, an application, a link or "network". Empty for a row of the kind "fault"."""
     kind: str
-    """Rows of the kinds "log" and "fault" are listed. A "state" or "report" row applies until the node's next one."""
+    """Rows of the kinds "log" and "fault" are listed. The others apply until their source's next row of that kind.
+
+    A "state" has a CSS class and a label, "faults" and "link" have labels, and "applied" has a log index.
+    """
     text: str
+    """Tabs separate its parts."""
 
 
 class LogPanel(NamedTuple):
@@ -54,28 +62,28 @@ def log_lanes(log: Sequence[LogLine], sources: Sequence[str], to_s: float) -> It
 
 
 def log_panel(
-    log: Sequence[LogLine], evidence: Evidence, chart: Chart, *, with_applications: bool, cause_s: float | None = None
+    log: Sequence[LogLine], evidence: Evidence, chart: Chart, instants: Sequence[float], *, with_applications: bool
 ) -> LogPanel:
     """Build the HTML report's log panel: log lines, faults and node states in time order.
 
-    A long log is cut to the lines closest to the violations, and to their likely cause at `cause_s`.
+    A long log is cut to the lines closest to `instants`, the times of violations and of their likely causes.
     """
     omissions = []
     if not with_applications and evidence.applications:
         log = [line for line in log if line.node not in evidence.applications]
         omissions.append("The output of applications is left out.")
-    instants = [pin.at_s for pin in chart.pins]
-    if instants and cause_s is not None:
-        instants.append(cause_s)
     kept = _closest_lines(log, sorted(instants) or [chart.to_s])
     if len(kept) < len(log):
         share = f"{len(kept):,} of {len(log):,} lines"
-        omissions.append(f"This page has {share}, those closest to {'a violation' if chart.pins else 'the end'}.")
+        omissions.append(f"This page has {share}, those closest to {'a violation' if instants else 'the end'}.")
     if long_lines := sum(len(line.message) > MAX_LINE_CHARS for line in kept):
         omissions.append(f"{counted(long_lines, 'long line')} had to be shortened.")
     rows = [LogRow(line.at_s, line.node, "log", part) for line in kept for part in _parts(line.message)]
     rows += [LogRow(event.at_s, "", "fault", str(event)) for event in of_faults(evidence.timeline)]
-    rows += _reports(evidence)
+    applied = (status for status in evidence.records(Status) if status.applied_index)
+    rows += [LogRow(status.at_s, status.node, "applied", str(status.applied_index)) for status in applied]
+    rows += _link_states(evidence)
+    rows += [row for lane in chart.lanes for row in _active_faults(lane, chart.to_s)]
     programs = [lane for lane in chart.lanes if lane.group in (Group.NODES, Group.APPLICATIONS)]
     for lane in programs:
         rows += _states(lane)
@@ -102,18 +110,25 @@ def _parts(message: str) -> list[str]:
     return [xml_safe(part) for part in text.expandtabs(4).splitlines()]
 
 
-def _reports(evidence: Evidence) -> Iterator[LogRow]:
-    for status in evidence.records(Status):
-        text = f"{status.role}{in_term(status.term)}"
-        if status.key:
-            text += f" for the key {status.key}"
-        if status.applied_index:
-            text += f", applied index {status.applied_index}"
-        yield LogRow(status.at_s, status.node, "report", " ".join(text.split()))
-
-
 def _states(lane: Lane) -> Iterator[LogRow]:
-    """Yield a log panel row for each change of role, state or fault in a node's or application's chart lane."""
-    for at_s in sorted({at_s for span in lane.spans for at_s in (span.from_s, span.to_s)})[:-1]:
-        labels = (span.label for span in lane.spans if span.from_s <= at_s < span.to_s)
-        yield LogRow(at_s, lane.name, "state", " ".join("; ".join(labels).split()))
+    for span in sorted(lane.spans):
+        yield LogRow(span.from_s, lane.name, "state", f"{span.kind}\t{' '.join(span.label.split())}")
+
+
+def _active_faults(lane: Lane, end_s: float) -> Iterator[LogRow]:
+    bars = [bar for row in lane.faults for bar in row]
+    for at_s in sorted({at_s for bar in bars for at_s in (bar.from_s, bar.to_s)} - {end_s}):
+        labels = (" ".join(bar.label.split()) for bar in bars if bar.from_s <= at_s < bar.to_s)
+        yield LogRow(at_s, lane.name, "faults", "\t".join(labels))
+
+
+def _link_states(evidence: Evidence) -> Iterator[LogRow]:
+    effects = defaultdict(list)
+    for period in evidence.derive(effective_periods):
+        if isinstance(period.fault, LinkFault) and not period.is_instant:
+            effects[str(period.target)].append((period, period.fault.effect))
+    for link, own in effects.items():
+        for at_s in sorted({at_s for period, _ in own for at_s in (period.since_s, period.until_s)}):
+            if at_s < evidence.end_s:
+                state = sum((effect for period, effect in own if period.overlaps(at_s, at_s)), UP)
+                yield LogRow(at_s, link, "link", "\t".join(link_label(state)))

@@ -1,25 +1,33 @@
-"""The node, application and fault lanes of a run's diagram: roles, terms, votes, commits and faults. Pure."""
+"""The node and application lanes of a run's diagram: roles, terms, votes, commits and faults. Pure."""
 
 import itertools
-import re
-from collections import defaultdict
+import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
 from bench.checkers.traces import leaderships
-from bench.core.analysis.periods import describe_state, disturbances, fault_periods
+from bench.core.analysis.periods import down_periods
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.status import UNKNOWN_ROLE
 from bench.core.text.events import phrase
-from bench.core.timeline import ApplicationStarted, ApplicationStopped, Exited, ShutDown, Status, VersionSet
+from bench.core.timeline import (
+    ApplicationStarted,
+    ApplicationStopped,
+    Exited,
+    ShutDown,
+    Started,
+    Status,
+    VersionSet,
+    ViewsPolled,
+)
+from bench.report.fault_bars import effective_periods, fault_rows
 from bench.report.shapes import CommitStep, Group, Lane, Mark, Message, Span
-from faults.kinds import Cut, Fault, Pause, Stop, Target
+from faults.kinds import Pause
+from faults.links import CLIENT
 
 COMMIT_BUCKETS = 400
 """The most steps that a node's commit index is drawn with, however many commits it traced."""
-FAULT_STYLES: Mapping[type, str] = {type(None): "down", Pause: "pause", Cut: "cut"}
-"""The CSS class for each kind of fault; the default is "fault"."""
 MARKS = {
     "start": "start",
     "vote": "vote",
@@ -31,59 +39,17 @@ MARKS = {
 """The CSS class of each trace event that is drawn as a mark."""
 
 
-# Faults
-
-
-def fault_lanes(evidence: Evidence, from_s: float, to_s: float) -> Iterator[Lane]:
-    """Yield a lane for each class of fault, named after the class, or several if its faults overlap."""
-    targets: dict[tuple[float, float, type[Fault], str], list[Target]] = defaultdict(list)
-    for period in fault_periods(evidence.timeline):
-        if period.fault and period.since_s < to_s and period.until_s >= from_s:
-            until_s = min(period.until_s, to_s)
-            targets[period.since_s, until_s, type(period.fault), period.state].append(period.target)
-    spans: dict[str, list[Span]] = defaultdict(list)
-    for (since_s, until_s, kind, state), hit in targets.items():
-        name = re.sub(r"\B(?=[A-Z])", " ", kind.__name__).lower()  # "SlowDisk" becomes "slow disk".
-        text = describe_state(hit, state)
-        spans[name].append(Span(since_s, until_s, f"{FAULT_STYLES.get(kind, 'fault')} injected", text, text))
-    for name, of_class in spans.items():
-        yield from (Lane(group=Group.FAULTS, name=name, spans=tuple(layer)) for layer in _layers(of_class))
-
-
-def _disturbances(node: str, evidence: Evidence, to_s: float) -> Iterator[Span]:
-    exits = {exited.at_s: exited.phrase for exited in evidence.records(Exited) if exited.node == node}
-    for period in disturbances(evidence):
-        until_s = min(period.until_s, to_s)
-        if period.target != node or period.since_s >= until_s:
-            continue
-        if period.fault is None and period.since_s in exits:
-            style = "exited"
-            state = exits[period.since_s]
-        else:
-            style = FAULT_STYLES.get(type(period.fault), "fault")
-            state = period.state
-        yield Span(period.since_s, until_s, style, f"{node}: {state}", state)
-
-
-def _layers(spans: Iterable[Span]) -> list[list[Span]]:
-    """Distribute chart bars over as few rows as possible, so that no two bars in a row overlap."""
-    layers: list[list[Span]] = []
-    for span in sorted(spans, key=lambda span: span.from_s):
-        free = next((layer for layer in layers if layer[-1].to_s <= span.from_s), None)
-        if free is None:
-            layers.append([span])
-        else:
-            free.append(span)
-    return layers
+def _faults(name: str, evidence: Evidence, from_s: float, to_s: float) -> tuple[tuple[Span, ...], ...]:
+    return fault_rows((period for period in evidence.derive(effective_periods) if period.target == name), from_s, to_s)
 
 
 # Applications
 
 
-def application_lane(name: str, evidence: Evidence, to_s: float) -> Lane:
-    """Build an application's lane: when it ran and how it ended, above the faults of its process and its links."""
-    spans = (*_application_states(name, evidence, to_s), *_application_faults(name, evidence, to_s))
-    return Lane(group=Group.APPLICATIONS, name=name, spans=spans)
+def application_lane(name: str, evidence: Evidence, from_s: float, to_s: float) -> Lane:
+    """Build an application's lane: when it ran and how it ended, above the faults of its process."""
+    spans = tuple(_application_states(name, evidence, to_s))
+    return Lane(group=Group.APPLICATIONS, name=name, spans=spans, faults=_faults(name, evidence, from_s, to_s))
 
 
 def _application_states(name: str, evidence: Evidence, to_s: float) -> Iterator[Span]:
@@ -100,21 +66,6 @@ def _application_states(name: str, evidence: Evidence, to_s: float) -> Iterator[
         yield Span(record.at_s, until_s, style, f"{name} {record.phrase} at {record.at_s:.4f}", label)
 
 
-def _application_faults(name: str, evidence: Evidence, to_s: float) -> Iterator[Span]:
-    """Yield a bar for each period in which the application's active faults stay the same, labelled newest first."""
-    own = (period for period in fault_periods(evidence.timeline) if name in period.nodes)
-    periods = [period for period in own if not isinstance(period.fault, Stop)]
-    changes_s = {min(at_s, to_s) for period in periods for at_s in (period.since_s, period.until_s)}
-    for since_s, until_s in itertools.pairwise(sorted(changes_s)):
-        active = [period for period in reversed(periods) if period.since_s <= since_s < period.until_s]
-        targets: dict[str, list[Target]] = defaultdict(list)
-        for period in active:
-            targets[period.state].insert(0, period.target)
-        if active:
-            text = "; ".join(describe_state(hit, state) for state, hit in targets.items())
-            yield Span(since_s, until_s, FAULT_STYLES.get(type(active[0].fault), "fault"), text, ", ".join(targets))
-
-
 # Nodes
 
 
@@ -129,15 +80,65 @@ def lane(node: str, evidence: Evidence, from_s: float, to_s: float) -> Lane:
         for leadership in led
         if leadership.until_s > leadership.since_s
     ]
-    faults = list(_disturbances(node, evidence, to_s))
-    down = [_RoleChange(fault.from_s) for fault in faults if fault.kind in ("down", "exited")]
+    downtimes = list(_downtimes(node, evidence, to_s))
+    stops = [_RoleChange(down.from_s) for down in downtimes if down.from_s < down.to_s]
+    roles = _role_spans(node, [*expired, *_role_changes(trace), *reported, *stops], to_s)
+    if not trace:
+        roles = _with_old_statuses(roles, sorted(_unobserved(node, evidence)))
     return Lane(
         group=Group.NODES,
         name=node,
-        spans=(*_role_spans(node, [*expired, *_role_changes(trace), *reported, *down], to_s), *faults),
+        spans=(*roles, *downtimes),
+        faults=_faults(node, evidence, from_s, to_s),
         marks=(*_marks(trace), *_operator_marks(node, evidence, to_s)),
-        steps=tuple(_commit_steps(trace, from_s, to_s)),
     )
+
+
+def _downtimes(node: str, evidence: Evidence, to_s: float) -> Iterator[Span]:
+    exits = {exited.at_s: exited.phrase for exited in evidence.records(Exited) if exited.node == node}
+    for period in down_periods(evidence):
+        if period.target == node and period.since_s <= to_s:
+            kind = "exited" if period.since_s in exits else "down"
+            state = exits.get(period.since_s, period.state)
+            yield Span(period.since_s, min(period.until_s, to_s), kind, f"{node}: {state}", state)
+
+
+def _unobserved(node: str, evidence: Evidence) -> Iterator[tuple[float, float]]:
+    """Yield (start, end) of the periods in which the node was not polled, or did not respond.
+
+    The age of a status record does not show this, because only changes are recorded.
+    """
+    for period in evidence.derive(effective_periods):
+        if node in period.nodes and (isinstance(period.fault, Pause) or CLIENT in period.nodes):
+            yield period.since_s, period.until_s
+    if not all(start.has_clients for start in evidence.records(Started) if start.node == node):
+        return  # Such a node has no view.
+    polls = [(poll.at_s, any(view.node == node for view in poll.views)) for poll in evidence.records(ViewsPolled)]
+    polls += [(status.at_s, True) for status in evidence.records(Status) if status.node == node]
+    for (since_s, has_responded), (until_s, _) in itertools.pairwise([*sorted(polls), (math.inf, True)]):
+        if not has_responded:
+            yield since_s, until_s
+
+
+def _with_old_statuses(roles: Iterable[Span], unobserved: Iterable[tuple[float, float]]) -> Iterator[Span]:
+    """Yield the bars of reported roles, with their parts in the sorted `unobserved` periods marked as old."""
+    gaps: list[tuple[float, float]] = []
+    for since_s, until_s in unobserved:
+        if gaps and since_s <= gaps[-1][1]:
+            gaps[-1] = gaps[-1][0], max(until_s, gaps[-1][1])
+        elif since_s < until_s:
+            gaps.append((since_s, until_s))
+    for role in roles:
+        if role.kind == "running":
+            yield role
+            continue
+        edges_s = [at_s for gap in gaps for at_s in gap if role.from_s < at_s < role.to_s]
+        for from_s, to_s in itertools.pairwise([role.from_s, *edges_s, role.to_s]):
+            if any(since_s <= from_s < until_s for since_s, until_s in gaps):
+                label = f"old status: {role.label}"
+                yield Span(from_s, to_s, "silent", f"{label}; none arrived from {from_s:.4f} to {to_s:.4f}", label)
+            else:
+                yield role._replace(from_s=from_s, to_s=to_s)
 
 
 ROLES = {
@@ -145,7 +146,8 @@ ROLES = {
     "Follower": ("follower", "follower"),
     "Candidate": ("candidate", "candidate"),
     "PreCandidate": ("candidate", "pre-candidate"),
-    "Former": ("follower", "former leader"),
+    "Former": ("role", "former leader"),
+    "Started": ("running", "running"),
     UNKNOWN_ROLE: ("role", "no known leader"),
 }
 """The CSS class and label of each role. Other roles of third-party systems keep their own names."""
@@ -181,7 +183,10 @@ def _role_spans(node: str, changes: Iterable[_RoleChange], to_s: float) -> Itera
 
 def _role_changes(records: Iterable[TraceRecord]) -> Iterator[_RoleChange]:
     role = ""
-    for record in sorted(records, key=lambda record: record["at_s"]):  # A step-down is dated back to the lease's end.
+    at_s = 0.0
+    led_term = 0
+    for record in records:
+        at_s = max(at_s, record["at_s"])
         match record["event"]:
             case "start":
                 role = "Follower"
@@ -191,12 +196,19 @@ def _role_changes(records: Iterable[TraceRecord]) -> Iterator[_RoleChange]:
                 role = str(record.get("role", role))
             case _:
                 continue
+        if record["event"] == "role":
+            if led_term and record["at_s"] < at_s:  # A step-down is dated back to the lease's end.
+                yield _RoleChange(record["at_s"], "Former", led_term, LEASE_EXPIRED)
+            led_term = record["term"] if role == "Leader" else 0
         term = record["term"] if role else 0
-        yield _RoleChange(record["at_s"], role, term, phrase(record))
+        yield _RoleChange(at_s, role, term, phrase(record))
 
 
 def _reported_roles(node: str, evidence: Evidence) -> Iterator[_RoleChange]:
-    """Yield the roles that the node reported in status responses, or nothing if the system never reports roles."""
+    """Yield the node's starts, and the roles in its status responses if the system reports any."""
+    for start in evidence.records(Started):
+        if start.node == node:
+            yield _RoleChange(start.at_s, "Started", text="running, without a reported role")
     statuses = list(evidence.records(Status))
     if all(status.role == UNKNOWN_ROLE for status in statuses):
         return
@@ -221,11 +233,18 @@ def _operator_marks(node: str, evidence: Evidence, to_s: float) -> Iterator[Mark
             yield Mark(record.at_s, "order", record.phrase)
 
 
+def commit_lanes(evidence: Evidence, from_s: float, to_s: float) -> Iterator[Lane]:
+    """Yield a lane with the commit index of each node that traces it."""
+    for node, trace in evidence.traces.items():
+        if steps := tuple(_commit_steps(trace, from_s, to_s)):
+            yield Lane(group=Group.COMMITS, name=node, steps=steps)
+
+
 def _commit_steps(trace: Iterable[TraceRecord], from_s: float, to_s: float) -> Iterator[CommitStep]:
     """Yield points for plotting a node's commit index: the last per time bucket, with times clamped to `from_s`."""
     last: dict[int, CommitStep] = {}
     for record in trace:
-        if record["event"] == "commit":
+        if record["event"] == "commit" and record["at_s"] <= to_s:
             at_s = max(record["at_s"], from_s)
             bucket = int((at_s - from_s) / (to_s - from_s) * COMMIT_BUCKETS)
             last[bucket] = CommitStep(at_s, record["commit_index"])

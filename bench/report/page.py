@@ -6,7 +6,7 @@ Keys, values and names are escaped, and only the page's own script may run.
 import base64
 import hashlib
 import inspect
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import cache
 from pathlib import Path
 from typing import NamedTuple
@@ -20,27 +20,32 @@ from bench.checkers.traces.rules import BY_NAME
 from bench.cluster.recovery.checklist import ChecklistRow, RecoveryCheck
 from bench.core.analysis import periods
 from bench.core.case import Rounds
+from bench.core.text.events import Event, of_faults
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import (
     CheckResult,
     Verdict,
     by_precedence,
     count_waivers,
-    distinct_violations,
     first_violation,
 )
 from bench.report import terminal
+from bench.report.chart import MAX_NAMED_FAULTS, violation_name
 from bench.report.drawing import svg
+from bench.report.fault_bars import FaultSummary, faults_before
 from bench.report.link_lanes import link_clues
 from bench.report.log_excerpts import application_excerpts, node_excerpt
 from bench.report.log_panel import log_panel
 from bench.report.run_view import RunView, view_of
+from bench.report.shapes import Chart
 from bench.report.stacks import stuck_nodes
 from bench.runs import checking, store
 from bench.runs.store import RunState, StoredRun
 from bench.scenarios.known_bugs import BUGS
 
 STATIC = Path(__file__).with_name("static")
+SCRIPTS = ("chart.js", "topology.js", "page.js")
+STYLE_SHEETS = ("chart.css", "topology.css", "page.css")
 VERDICT_SUMMARIES = {
     None: "The run has not been checked yet.",
     Verdict.ERROR: "An error occurred. Its cause may be the system, the test or the bench.",
@@ -50,17 +55,23 @@ VERDICT_SUMMARIES = {
 }
 
 
-class CheckResultView(NamedTuple):
-    """A result with the context that the page shows beside it."""
+class Screen(NamedTuple):
+    """The parts of the page that belong to one violation. A run without a violation has a single screen."""
 
-    result: CheckResult
-    description: str
-    risk: str
+    results: Sequence[CheckResult]
+    """The violation, or else the errors and inconclusive results, if any."""
+    chart: Chart
+    events: Sequence[Event]
+    clues: dict[str, list[str]]
+    stacks: dict[str, list[str]]
+    cause_s: float | None
+    """The time of the log line that most likely names the cause."""
+    opens_at_s: float
+    faults: Sequence[FaultSummary] = ()
+    risk: str = ""
     """The possible consequence, if known."""
-    active_faults: list[str]
-    """Only for a failed test. For other results, the notes name the faults that matter."""
-    round: RoundEnded | None
-    is_in_recovery: bool
+    round: RoundEnded | None = None
+    is_in_recovery: bool = False
 
 
 def write(run: StoredRun) -> RunView:
@@ -85,13 +96,11 @@ def page(view: RunView) -> str:
     manifest = view.run.manifest
     results = by_precedence(terminal.applicable(view.results))
     inconclusive = [result for result in results if result.verdict in (Verdict.ERROR, Verdict.UNKNOWN)]
-    failures = distinct_violations(results) or inconclusive
+    failures = view.violations or inconclusive
+    screens = [_screen(view, [violation]) for violation in view.violations] or [_screen(view, inconclusive)]
+    pinned = [(screen.chart.pin.at_s, screen.cause_s) for screen in screens if screen.chart.pin]
+    instants = [at_s for times in pinned for at_s in times if at_s is not None]
     rows = terminal.applicable_recovery_checks(view.evidence, view.results)
-    first = failures[0] if failures else None
-    # A simulated node logs only its events, which the explanation has.
-    excerpt = node_excerpt(view.log if manifest.backend == "live" else (), view.evidence, first)
-    output = application_excerpts(view.log, view.evidence, first) if view.with_applications else {}
-    stacks = stuck_nodes(failures, view.evidence, limit=None)
     bug = BUGS.get(manifest.plan.seeded_bug or "")
     # The case is embedded, so that the page alone is enough to reproduce the run.
     attached = Path(f"{manifest.name}.json") if view.case and not view.case.applications else None
@@ -100,27 +109,25 @@ def page(view: RunView) -> str:
         outcome=terminal.outcome(view.run),
         summary=VERDICT_SUMMARIES.get(manifest.verdict, ""),
         header=terminal.header(manifest),
-        failures=[_result_view(result, view) for result in failures],
-        others=[_result_view(result, view) for result in results if result not in failures],
+        screens=screens,
+        results=results,
+        applications=view.evidence.applications,
+        max_faults=MAX_NAMED_FAULTS,
+        describe_check=describe_check,
+        violation_name=violation_name,
         recovery_checks=_by_subject(rows),
         checks=[check for check in RecoveryCheck if any(row.check is check for row in rows)],
         rounds=list(view.evidence.records(RoundEnded)),
         waivers=terminal.waivers(count_waivers(view.results)),
         seeded_bug=_about(str(manifest.plan.seeded_bug)) if bug else "",
         bug=bug,
-        picture=Markup(svg(view.chart)),
-        explanation=view.explanation.events if view.explanation is not None else (),
+        pictures=[Markup(svg(screen.chart)) for screen in screens],
         faults=terminal.faults(view.case).splitlines() if view.case is not None else [],
         attached=attached,
         case_base64=base64.b64encode(view.case.to_json()).decode() if view.case else "",
         commands=dict(_next_commands(view, attached)),
         advice=terminal.advice(failures),
-        clues=output | excerpt.sections | link_clues(failures, view.evidence) | stacks,
-        opens_at_s=(excerpt.at_s or first.since_s or first.at_s or 0) if first else 0,
-        affected=first.nodes if first else (),
-        panel=log_panel(
-            view.log, view.evidence, view.chart, with_applications=view.with_applications, cause_s=excerpt.at_s
-        ),
+        panel=log_panel(view.log, view.evidence, screens[0].chart, instants, with_applications=view.with_applications),
     )
 
 
@@ -146,21 +153,44 @@ def _next_commands(view: RunView, attached: Path | None) -> Iterator[tuple[str, 
         yield "to shrink the case", terminal.shrink_command_for(attached, manifest)
 
 
-def _result_view(result: CheckResult, view: RunView) -> CheckResultView:
-    description = describe_check(result.check)
-    rule = BY_NAME.get(result.rule) if result.check == transitions.CHECK else None
-    risk = rule.risk if rule else ""
-    if not result.verdict.is_violation or result.at_s is None:
-        return CheckResultView(result, description, risk, active_faults=[], round=None, is_in_recovery=False)
-    rounds = list(view.evidence.records(RoundEnded))
-    return CheckResultView(
-        result,
-        description,
-        risk,
-        active_faults=periods.active_faults(view.evidence, result.at_s) if result.verdict is Verdict.FAILED else [],
-        round=periods.round_of(result, rounds),
-        is_in_recovery=periods.appeared_in_recovery(result, rounds),
+def _screen(view: RunView, results: Sequence[CheckResult]) -> Screen:
+    evidence = view.evidence
+    first = results[0] if results else None
+    explanation = view.explain(first) if first and first.verdict.is_violation else None
+    # A simulated node logs only its events, which the explanation has.
+    excerpt = node_excerpt(view.log if view.run.manifest.backend == "live" else (), evidence, first)
+    output = application_excerpts(view.log, evidence, first) if view.with_applications else {}
+    screen = Screen(
+        results,
+        view.chart_with(explanation),
+        events=explanation.events if explanation else list(of_faults(evidence.timeline)),
+        clues=output | excerpt.sections | link_clues(results, evidence),
+        stacks=stuck_nodes(results, evidence, limit=None),
+        cause_s=excerpt.at_s,
+        opens_at_s=evidence.end_s,
     )
+    if first is None or first.at_s is None or explanation is None:
+        return screen
+    rule = BY_NAME.get(first.rule) if first.check == transitions.CHECK else None
+    rounds = list(evidence.records(RoundEnded))
+    faults = faults_before(first, evidence)
+    return screen._replace(
+        opens_at_s=_opening_s(first, first.at_s, faults),
+        faults=faults,
+        risk=rule.risk if rule else "",
+        round=periods.round_of(first, rounds),
+        is_in_recovery=periods.appeared_in_recovery(first, rounds),
+    )
+
+
+def _opening_s(violation: CheckResult, at_s: float, faults: Sequence[FaultSummary]) -> float:
+    """Return the moment to select at first: the violation or, if its first fault was over, an operation under it."""
+    if violation.verdict is Verdict.FAILED:  # In virtual time, an exception heals the faults at that same instant.
+        return max(0.0, at_s - 10.0**-periods.DECIMALS)
+    for moment_s in (at_s, *(cited.invoked_s for cited in reversed(violation.operations))):
+        if faults and faults[0].since_s <= moment_s < faults[0].until_s:
+            return moment_s
+    return at_s
 
 
 def describe_check(check: str) -> str:
@@ -185,11 +215,11 @@ def styles() -> str:
 @cache
 def template(name: str) -> jinja2.Template:
     """Load a Jinja template. Its globals are the report's CSS (`style`), `script`, and the script's hash (`digest`)."""
-    script = "\n".join((STATIC / file).read_text(encoding="utf-8") for file in ("chart.js", "page.js"))
+    script = "\n".join((STATIC / file).read_text(encoding="utf-8") for file in SCRIPTS)
     digest = base64.b64encode(hashlib.sha256(script.encode()).digest()).decode()
     environment = jinja2.Environment(
         autoescape=True, undefined=jinja2.StrictUndefined, trim_blocks=True, lstrip_blocks=True
     )
-    style = styles() + (STATIC / "page.css").read_text(encoding="utf-8")
+    style = "".join((STATIC / file).read_text(encoding="utf-8") for file in STYLE_SHEETS)
     environment.globals.update(script=Markup(script), digest=digest, style=Markup(style))
     return environment.from_string(Path(__file__).with_name(name).read_text(encoding="utf-8"))

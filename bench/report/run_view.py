@@ -1,5 +1,6 @@
 """The data behind a run's report."""
 
+import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
@@ -7,7 +8,7 @@ from functools import cached_property
 from bench.core.case import Case
 from bench.core.evidence import Evidence, LogLine
 from bench.core.steps import Steps
-from bench.core.verdict import CheckResult, first_violation
+from bench.core.verdict import CheckResult, distinct_violations, first_violation
 from bench.report.causes import Explanation, explain
 from bench.report.chart import chart_of
 from bench.report.log_excerpts import read_log
@@ -41,10 +42,22 @@ class RunView:
         return explain(violation, self.evidence, self.run.manifest.seconds or self.evidence.end_s)
 
     @cached_property
+    def violations(self) -> list[CheckResult]:
+        """The distinct violations, the earliest first."""
+        return sorted(
+            distinct_violations(self.results), key=lambda found: math.inf if found.at_s is None else found.at_s
+        )
+
+    @property
     def chart(self) -> Chart:
+        """The timeline with the earliest violation, if there is one."""
+        return self.chart_with(self.explain(self.violations[0]) if self.violations else None)
+
+    def chart_with(self, explanation: Explanation | None) -> Chart:
         nodes = self.run.manifest.plan.nodes
-        final_burst_s = self.explanation.final_burst_s if self.explanation else None
-        return chart_of(self.evidence, nodes, self.results, log=self.log, final_burst_s=final_burst_s)
+        if explanation is None:
+            return chart_of(self.evidence, nodes, log=self.log)
+        return chart_of(self.evidence, nodes, explanation.result, log=self.log, final_burst_s=explanation.final_burst_s)
 
 
 def view_of(run: StoredRun) -> RunView:

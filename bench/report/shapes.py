@@ -15,7 +15,7 @@ class Span(NamedTuple):
     from_s: float
     to_s: float
     kind: str
-    """CSS classes from chart.css, such as ``leader``, ``down``, ``cut`` or ``ok``."""
+    """CSS classes from chart.css, such as ``leader``, ``down``, ``fault`` or ``ok``."""
     text: str = ""
     """The tooltip."""
     label: str = ""
@@ -56,22 +56,25 @@ class Group(StrEnum):
     """The kinds of lanes (rows) in the timeline chart, from top to bottom."""
 
     ROUNDS = "rounds"
+    EVIDENCE = "evidence"
+    NETWORK = "network"
     NODES = "nodes"
     APPLICATIONS = "applications"
-    EVIDENCE = "evidence"
-    FAULTS = "faults"
-    LOGS = "logs"
-    LINKS = "links"
     SCENARIO = "scenario"
-    CLIENTS = "clients"
     RATE = "rate"
+    CLIENTS = "clients"
     LATENCY = "latency"
+    LINKS = "traffic"
+    COMMITS = "commits"
+    LOGS = "log lines"
 
 
 class Lane(msgspec.Struct, frozen=True, kw_only=True):
     group: Group
     name: str = ""
     spans: tuple[Span, ...] = ()
+    faults: tuple[tuple[Span, ...], ...] = ()
+    """The rows of bars below `spans`."""
     marks: tuple[Mark, ...] = ()
     steps: tuple[CommitStep, ...] = ()
     columns: tuple[Column, ...] = ()
@@ -93,6 +96,8 @@ class Pin(NamedTuple):
 
     at_s: float
     text: str
+    node: str = ""
+    """The node that exhibited it, if it was a single one."""
 
 
 class Chart(msgspec.Struct, frozen=True, kw_only=True):
@@ -106,8 +111,8 @@ class Chart(msgspec.Struct, frozen=True, kw_only=True):
     """The long periods in which nothing happened, in order. The time axis skips them."""
     lanes: tuple[Lane, ...]
     messages: tuple[Message, ...] = ()
-    pins: tuple[Pin, ...] = ()
-    omissions: tuple[str, ...] = ()
+    pin: Pin | None = None
+    omissions: dict[Group, str] = {}
     """Notes on the shapes that are omitted or aggregated."""
 
 

@@ -1,42 +1,67 @@
 
-// The report's links to moments, and its log. bench/report/log_panel.py describes the rows.
+// The report's tabs, its selected moment and its log. bench/report/log_panel.py describes the rows.
 
 const PAGE_LINES = 200; // Only this many lines on each side of the moment are in the document, which keeps it quick.
 
 const byId = (id) => document.getElementById(id);
 const create = (tag, properties) => Object.assign(document.createElement(tag), properties);
-const picture = draw(byId("picture"));
 const rows = byId("rows").textContent.split("\n").filter(Boolean).map((line) => {
-  const [at, source, kind, ...text] = line.split("\t");
-  return { at: Number(at), source, kind, text: text.join(" ") };
+  const [at, source, kind, ...parts] = line.split("\t");
+  return { at: Number(at), source, kind, parts: parts.filter(Boolean), text: parts.join(" ") };
 });
 const lines = rows.filter(({ kind }) => kind === "log" || kind === "fault");
-const names = rows.filter(({ kind }) => kind !== "log").map(({ source }) => source).sort();
-const programs = [...new Set([...byId("log").dataset.affected.split(" "), ...names])].filter(Boolean);
-let moment;
+const changes = rows.filter(({ kind }) => kind === "state" || kind === "faults").map(({ at }) => at);
+const namesOf = (group) => document.querySelector("aside").dataset[group].split(" ").filter(Boolean);
+const showTopology = drawTopology(byId("topology"));
+const pictures = new Map(); // The timeline in each frame that has been opened.
+let frame, moment;
 
-/** Show each node's state at the moment, with its last report and its last line. */
+const duration = (seconds) => (seconds < 1 ? `${Math.round(seconds * 1000)} ms` : `${seconds.toFixed(1)} s`);
+
+/** Show the links at the moment, and each node's state and faults. */
 function showStates() {
-  const last = new Map();
+  const last = { state: new Map(), faults: new Map(), link: new Map(), applied: new Map(), log: new Map() };
   for (const row of rows) {
     if (row.at > moment) break;
-    last.set(`${row.source} ${row.kind}`, row);
+    last[row.kind]?.set(row.source, row);
   }
-  byId("states").replaceChildren(...programs.map((name) => {
-    const [state, report, line] = ["state", "report", "log"].map((kind) => last.get(`${name} ${kind}`));
-    const cells = [
-      state?.text ?? "",
-      report ? `reported ${report.text} at ${report.at.toFixed(2)} s` : "",
-      line ? `last logged ${(moment - line.at).toFixed(2)} s earlier` : "has logged nothing",
-    ];
+  const faultsOf = (name) => last.faults.get(name)?.parts ?? [];
+  const stateOf = (name) => last.state.get(name)?.parts ?? ["down", "not started"];
+  const endpoint = (name) => {
+    const [kind] = stateOf(name);
+    if (faultsOf(name).includes("paused")) return { name, kind: "pause", caption: "paused" };
+    return { name, kind, caption: { silent: "no status", role: "" }[kind] ?? kind };
+  };
+  const faulty = [...last.link.values()].filter(({ parts }) => parts.length);
+  const clients = namesOf("applications").map(endpoint);
+  if (faulty.some(({ source }) => source.split("->").includes("client"))) clients.push({ name: "client", kind: "running" });
+  const links = Object.fromEntries(faulty.map(({ source, parts }) => [source, parts]));
+  showTopology({ nodes: namesOf("nodes").map(endpoint), clients, links });
+
+  const tableRow = (name, state, remarks = []) => {
+    const cell = create("td", { textContent: state });
+    cell.append(...faultsOf(name).map((textContent) => create("span", { className: "chip", textContent })));
+    cell.append(create("small", { textContent: remarks.filter(Boolean).join("; ") }));
     const tr = create("tr");
-    tr.append(create("th", { textContent: name }), ...cells.map((textContent) => create("td", { textContent })));
+    tr.append(create("th", { textContent: name }), cell);
     return tr;
-  }));
+  };
+  const programs = [...namesOf("nodes"), ...namesOf("applications")].map((name) => {
+    const [kind, label] = stateOf(name);
+    const age = (row) => duration(moment - row.at);
+    const applied = last.applied.get(name);
+    return tableRow(name, label, [
+      kind === "silent" && `no status for ${age(last.state.get(name))}`,
+      applied && `index ${applied.text} seen ${age(applied)} ago`,
+      last.log.has(name) && `logged ${age(last.log.get(name))} ago`,
+    ]);
+  });
+  byId("states").replaceChildren(tableRow("network", faultsOf("network").length ? "" : "no fault"), ...programs);
 }
 
 /** List the lines that pass the filter, around the first one after the moment. */
 function showLines() {
+  if (byId("logs").hidden) return;
   const filter = new FormData(byId("filter"));
   const sources = new Set(filter.getAll("source"));
   const sought = filter.get("text").toLowerCase();
@@ -65,24 +90,45 @@ function listAround(matches, centre, next) {
 
 function choose(at) {
   moment = at;
-  byId("moment").textContent = `${at.toFixed(4)} s`;
-  picture.mark(at);
+  byId("moment").textContent = `${at.toFixed(3)} s`;
+  byId("offset").textContent = frame.dataset.violation ? describeOffset(at - frame.dataset.violation) : "";
+  pictures.get(frame).mark(at);
   showStates();
   showLines();
 }
 
-byId("picture").addEventListener("moment", (event) => {
-  byId("log").classList.add("docked"); // The picture may be taller than the window.
-  choose(event.detail);
-});
+function describeOffset(seconds) {
+  if (Math.abs(seconds) < 0.0005) return "the violation";
+  return `${duration(Math.abs(seconds))} ${seconds < 0 ? "before" : "after"} the violation`;
+}
+
+function showScreen(index) {
+  for (const part of document.querySelectorAll("[data-screen]")) part.hidden = part.dataset.screen !== index;
+  frame = document.querySelector(".picture:not([hidden])");
+  if (!pictures.has(frame)) {
+    pictures.set(frame, draw(frame));
+    frame.addEventListener("moment", (event) => choose(event.detail));
+  }
+  choose(Number(frame.dataset.opens));
+}
+
+function showPane() {
+  for (const { value, checked } of byId("panes").querySelectorAll("input")) byId(value).hidden = !checked;
+  showLines();
+}
+
+byId("violations")?.addEventListener("change", (event) => showScreen(event.target.value));
+byId("panes").addEventListener("change", showPane);
+byId("earlier").addEventListener("click", () => choose(changes.findLast((at) => at < moment) ?? moment));
+byId("later").addEventListener("click", () => choose(changes.find((at) => at > moment) ?? moment));
 byId("filter").addEventListener("input", showLines);
 byId("filter").addEventListener("submit", (event) => event.preventDefault());
 for (const link of document.querySelectorAll("[data-at]")) {
   link.addEventListener("click", (event) => {
     event.preventDefault();
-    picture.look(Number(link.dataset.at));
     choose(Number(link.dataset.at));
-    byId("chart").scrollIntoView({ behavior: "smooth" });
+    byId("chart").scrollIntoView({ block: "nearest" });
   });
 }
-choose(Number(byId("log").dataset.shows));
+showPane();
+showScreen("0");

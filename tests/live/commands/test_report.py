@@ -1,40 +1,45 @@
-"""The report of a seeded bug in a real browser."""
+"""The report in a real browser: its layout on recorded runs, and its controls."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import cache
 from pathlib import Path
 
 import pytest
 
 pytest.importorskip("selenium", reason="No module named selenium; run: pip install -r requirements-dev.txt")
 
-from selenium.webdriver import ActionChains, Chrome
+from selenium.webdriver import ActionChains, Chrome, Keys
 from selenium.webdriver.common.by import By
 from selenium.webdriver.remote.webelement import WebElement
-from selenium.webdriver.support.wait import WebDriverWait
 
 from bench.api import Cluster
 from bench.core.case import PlannedRound
 from bench.core.timeline import FaultBegan, FaultEnded, RoundEnded
-from bench.core.verdict import CheckResult, Verdict, Visibility
+from bench.core.verdict import CheckResult, Verdict
 from bench.report.page import write
-from bench.runs import case_file
-from bench.runs.runner import run_case
-from bench.scenarios.known_bugs import BUGS
+from bench.runs.store import StoredRun
 from bench.workloads.key_value.requests import Put
 from faults.kinds import ClockJump
-from tests.live.browser import SIZE, errors, tab_of
+from tests import recorded_runs
+from tests.live.browser import errors, tab_of
 from tests.runs import run_test
 
-DEADLINE_S = 20
-CLIPPED_LABELS = """
-const plot = document.querySelector(".plot").getBoundingClientRect();
-const beyond = (box) => box.width && (box.right > plot.right + 1 || box.left < plot.left - 1);
-const words = [...document.querySelectorAll(".words text")];
-return words.filter((word) => beyond(word.getBoundingClientRect())).map((word) => word.textContent)
+SCREEN = (1366, 768)
+UNREADABLE_LABELS = """
+const frame = document.querySelector(".picture:not([hidden]) svg.chart");
+const labels = [...frame.querySelectorAll("text"), ...document.querySelectorAll("#topology text")]
+  .map((label) => ({ label, box: label.getBoundingClientRect() })).filter(({ box }) => box.width);
+const overlap = (a, b) => a.left + 1 < b.right && b.left + 1 < a.right && a.top + 2 < b.bottom && b.top + 2 < a.bottom;
+const { left, right } = frame.getBoundingClientRect();
+const isClipped = ({ label, box }) => frame.contains(label) && (box.left < left - 1 || box.right > right + 1);
+return labels.filter((one) => isClipped(one) || labels.some((other) => one !== other && overlap(one.box, other.box)))
+  .map(({ label }) => label.textContent);
 """
-"""A script that returns the clipped labels."""
+"""A script that returns the labels that are clipped or overlap another."""
+Recorder = Callable[[Path], StoredRun]
+Opener = Callable[[Recorder], Chrome]
 
 
 @pytest.fixture(scope="module")
@@ -47,23 +52,38 @@ def tab(chrome: Chrome) -> Iterator[Chrome]:
 @pytest.fixture
 def browser(tab: Chrome) -> Chrome:
     errors(tab)  # Those of earlier tests.
+    resize(tab, *SCREEN)
     return tab
 
 
 @pytest.fixture(scope="module")
-def stale_read(chrome: Chrome, tmp_path_factory: pytest.TempPathFactory) -> str:
-    """The address of the report of a stale read."""
-    case = case_file.load(BUGS["local_read"].case_file)
-    runs = tmp_path_factory.mktemp("runs")
-    run = run_case(case, runs=runs, backend="simulated", name="local_read", visibility=Visibility.BLACK_BOX)
-    write(run.stored)
-    return run.stored.report.as_uri()
+def address_of(tmp_path_factory: pytest.TempPathFactory) -> Callable[[Recorder], str]:
+    return cache(lambda record: write(record(tmp_path_factory.mktemp("runs"))).run.report.as_uri())
 
 
 @pytest.fixture
-def report(browser: Chrome, stale_read: str) -> Chrome:
-    browser.get(stale_read)
-    return browser
+def open_report(browser: Chrome, address_of: Callable[[Recorder], str]) -> Opener:
+    def load(record: Recorder) -> Chrome:
+        browser.get(address_of(record))
+        return browser
+
+    return load
+
+
+@pytest.fixture
+def report(open_report: Opener) -> Chrome:
+    return open_report(recorded_runs.stale_read)
+
+
+def resize(page: Chrome, width: int, height: int) -> None:
+    metrics = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": False}
+    page.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", metrics)
+
+
+def scrolls(page: Chrome, selector: str) -> bool:
+    script = """const part = document.querySelector(arguments[0]);
+        return part.scrollHeight > part.clientHeight + 1 || part.scrollWidth > part.clientWidth + 1"""
+    return bool(page.execute_script(script, selector))
 
 
 def find(page: Chrome, selector: str) -> WebElement:
@@ -71,9 +91,10 @@ def find(page: Chrome, selector: str) -> WebElement:
 
 
 def in_view(page: Chrome, selector: str) -> bool:
-    """Return whether the element's whole top edge is in the viewport."""
+    """Return whether the whole element is in the viewport."""
     script = """const box = document.querySelector(arguments[0]).getBoundingClientRect();
-        return box.left >= 0 && box.right <= innerWidth && box.top >= 0 && box.top < innerHeight"""
+        return box.left >= 0 && box.right <= innerWidth
+            && box.top >= 0 && box.bottom <= innerHeight + 1 && box.height"""
     return bool(page.execute_script(script, selector))
 
 
@@ -81,15 +102,59 @@ def width_of(page: Chrome, selector: str) -> float:
     return float(find(page, selector).rect["width"])
 
 
-def eventually(page: Chrome, condition: Callable[[], bool]) -> None:
-    WebDriverWait(page, DEADLINE_S, poll_frequency=0.05).until(lambda _: condition())
+@pytest.mark.parametrize(
+    ("record", "headline", "fault"),
+    [
+        (recorded_runs.stale_read, "stale read: n5", "n5 paused"),
+        (recorded_runs.lost_write, "lost write: cart", "n2 without power"),
+        (recorded_runs.outage, "no leader", "n2, n3 → n1"),
+        (recorded_runs.crash, "n3 exited", "n3 out of disk space"),
+        (recorded_runs.application, "alice overwrote", "alice paused"),
+        (recorded_runs.nine_nodes, "two leaders", "n6, n7, n8, n9 ↔ n1, n2, n3, n4, n5"),
+    ],
+)
+def test_the_first_screen_has_the_violation_its_fault_and_its_moment(
+    open_report: Opener, record: Recorder, headline: str, fault: str
+) -> None:
+    page = open_report(record)
+    assert headline in find(page, "header").text
+    assert fault in find(page, ".chip").text
+    assert [part for part in ("html", "h1", ".chart-lanes") if scrolls(page, part)] == []
+    assert [part for part in (".pin", ".broken", "#topology", "#states", "#evidence") if not in_view(page, part)] == []
+    assert page.execute_script(UNREADABLE_LABELS) == []
+    find(page, "svg.chart").send_keys("0")
+    assert page.execute_script(UNREADABLE_LABELS) == []
+    assert errors(page) == []
 
 
-def test_report_opens_with_violation_in_view(report: Chrome) -> None:
-    assert in_view(report, "h1 a")
-    assert in_view(report, ".chart .pin")
-    assert "stale read: n5 returned no value of p3" in find(report, ".chart .words").text
-    assert errors(report) == []
+def test_violations_are_shown_one_at_a_time_and_the_earliest_first(open_report: Opener) -> None:
+    page = open_report(recorded_runs.lost_write)
+    assert "n5 exited" not in find(page, "header").text
+    assert in_view(page, ".contradiction")
+    find(page, "#violations :checked").send_keys(Keys.RIGHT)
+    assert "n5 exited" in find(page, "header").text
+    assert not in_view(page, ".contradiction")
+    assert find(page, "#moment").text == "118.000 s"
+
+
+def test_folded_lanes_and_panes_open_without_scrolling_the_page(open_report: Opener) -> None:
+    page = open_report(recorded_runs.lost_write)
+    for fold in ("clients", "latency", "traffic"):
+        assert not find(page, f"[data-fold={fold}]").is_displayed()
+        find(page, f"[value={fold}]").send_keys(Keys.SPACE)
+        assert in_view(page, f"[data-fold={fold}] .title")
+    for pane in ("events", "logs", "checks", "reproduce"):
+        find(page, "#panes :checked").send_keys(Keys.RIGHT)
+        assert in_view(page, f"#{pane}")
+        assert not scrolls(page, "html")
+
+
+def test_the_selected_moment_shows_which_links_were_cut(open_report: Opener) -> None:
+    page = open_report(recorded_runs.nine_nodes)
+    assert len(page.find_elements(By.CSS_SELECTOR, "[data-from] .severed")) == 4 * 5
+    find(page, "#later").send_keys(Keys.ENTER)
+    assert find(page, "#moment").text == "36.000 s"
+    assert page.find_elements(By.CSS_SELECTOR, "[data-from] .severed") == []
 
 
 def test_report_of_forty_rounds_opens_on_the_one_that_failed(browser: Chrome, tmp_path: Path) -> None:
@@ -105,7 +170,6 @@ def test_report_of_forty_rounds_opens_on_the_one_that_failed(browser: Chrome, tm
     write(run.stored)
     browser.get(run.stored.report.as_uri())
     assert "in round 30 of 40, jump" in find(browser, "header").text
-    assert in_view(browser, "rect.suspect")
     assert width_of(browser, "rect.suspect") > width_of(browser, "svg.chart") / 2
     for part in ("header", ".words"):
         assert "on a wall clock that is off by +30 s" in find(browser, part).text
@@ -113,20 +177,8 @@ def test_report_of_forty_rounds_opens_on_the_one_that_failed(browser: Chrome, tm
     assert errors(browser) == []
 
 
-def test_long_recovery_checks_do_not_make_the_page_scroll_sideways(report: Chrome) -> None:
-    report.execute_script("arguments[0].append(' and so on'.repeat(50))", find(report, "#recovery-checks td"))
-    assert report.execute_script("return document.documentElement.scrollWidth <= innerWidth")
-
-
-def test_of_two_labels_in_one_place_only_one_is_shown(report: Chrome) -> None:
-    report.execute_script("arguments[0].after(arguments[0].cloneNode(true))", find(report, ".words .broken"))
-    find(report, "svg.chart").send_keys("0")
-    assert find(report, ".words .broken").is_displayed()
-    assert not find(report, ".words .broken + .broken").is_displayed()
-
-
 def test_buttons_and_keys_zoom_and_reset(report: Chrome) -> None:
-    bar = ".chart .cut"
+    bar = ".time .fault"
     find(report, ".chart-tools button[title^='The whole']").click()
     whole = width_of(report, bar)
     find(report, ".chart-tools button[title='Zoom in']").click()
@@ -138,20 +190,13 @@ def test_buttons_and_keys_zoom_and_reset(report: Chrome) -> None:
     assert errors(report) == []
 
 
-def test_button_zooms_to_the_violation(report: Chrome) -> None:
-    whole = width_of(report, ".chart .cut")
-    report.find_element(By.XPATH, "//button[text()='where it broke']").click()
-    assert width_of(report, ".chart .cut") > 1.2 * whole
-    assert in_view(report, ".chart .pin")
-
-
-def test_clicking_a_finding_moves_cursor_to_its_time(report: Chrome) -> None:
-    link = find(report, "h1 a")
-    at_s = float(link.get_attribute("data-at") or "nan")
-    link.click()
-    readout = find(report, ".chart-tools output").text
-    assert float(readout.split()[0]) == pytest.approx(at_s, abs=0.001)
-    eventually(report, lambda: in_view(report, ".chart .cursor"))
+def test_a_button_and_a_link_lead_back_to_the_violation(report: Chrome) -> None:
+    for control in ("[title='Zoom to the violation']", ".facts a"):
+        find(report, "svg.chart").send_keys("0+++", Keys.HOME, Keys.ENTER)
+        assert not in_view(report, ".broken")
+        find(report, control).click()
+        assert in_view(report, ".broken")
+    assert find(report, "#offset").text == "the violation"
 
 
 def click_at(page: Chrome, selector: str) -> None:
@@ -181,16 +226,17 @@ def long_log(browser: Chrome, tmp_path: Path) -> Chrome:
     (run.folder / "cluster.log").write_text(text)
     write(run.stored)
     browser.get(run.stored.report.as_uri())
+    find(browser, "[value=logs]").click()
     return browser
 
 
 def test_a_click_in_the_picture_shows_the_states_and_lines_of_that_moment(long_log: Chrome) -> None:
     assert "n2 lost <b>peer</b> 3" not in listed(long_log)
-    click_at(long_log, "rect.pause.injected")
+    click_at(long_log, ".time .fault")
     assert float(find(long_log, "#moment").text.split()[0]) == pytest.approx(1.5, abs=0.05)
     assert "n2 lost <b>peer</b> 3" in listed(long_log)
-    states = find(long_log, "#states").text.splitlines()
-    assert ["paused" in state for state in states] == [False, False, True]
+    _, *nodes = long_log.find_elements(By.CSS_SELECTOR, "#states tr")
+    assert ["paused" in node.text for node in nodes] == [False, False, True]
     assert in_view(long_log, "#lines")
     assert errors(long_log) == []
 
@@ -202,12 +248,12 @@ def test_the_whole_log_can_be_searched_and_filtered_by_node(long_log: Chrome) ->
     assert listed(long_log) == ["n3 Lost peer 2"]
 
 
-def test_labels_are_not_clipped_at_any_width(report: Chrome) -> None:
-    for width in (1280, 800):
-        report.set_window_size(width, 900)
-        eventually(report, lambda: width_of(report, "svg.chart") < report.execute_script("return innerWidth"))
-        assert report.execute_script(CLIPPED_LABELS) == []
-    report.set_window_size(*SIZE)
+@pytest.mark.parametrize("size", [(1920, 1080), (600, 900)])
+def test_labels_are_readable_in_other_windows(browser: Chrome, open_report: Opener, size: tuple[int, int]) -> None:
+    resize(browser, *size)
+    open_report(recorded_runs.lost_write)
+    assert browser.execute_script(UNREADABLE_LABELS) == []
+    assert browser.execute_script("return document.documentElement.scrollWidth <= innerWidth")
 
 
 def test_client_values_are_never_executed(browser: Chrome, tmp_path: Path) -> None:

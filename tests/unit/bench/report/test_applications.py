@@ -49,12 +49,10 @@ def test_an_application_has_a_lane_with_its_states_and_faults() -> None:
         (3.5, 4, "down"),
         (4, 4.5, "running"),
         (4.5, 6, "exited"),
-        (1.5, 2, "pause"),
-        (2.5, 2.8, "cut"),
-        (2.8, 3, "pause"),
-        (3, 3.1, "pause"),
     ]
-    assert {"applications", "worker", "exited with status 3"} <= set(ET.fromstring(svg(chart)).itertext())
+    (faults,) = lane.faults
+    assert [(span.from_s, span.label) for span in faults] == [(1.5, "paused"), (2.8, "paused"), (3.5, "killed")]
+    assert {"worker", "exited with status 3"} <= set(ET.fromstring(svg(chart)).itertext())
 
 
 def test_the_explanation_of_a_failed_test_has_the_events_of_applications_and_clients() -> None:

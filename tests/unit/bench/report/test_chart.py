@@ -22,17 +22,24 @@ from bench.core.timeline import (
     Started,
     Status,
     VersionSet,
+    View,
+    ViewsPolled,
 )
 from bench.core.verdict import CheckResult, OperationRef, Verdict
 from bench.report.chart import MAX_OPERATIONS, chart_of
 from bench.report.drawing import svg as drawn
 from bench.report.drawing import ticks
+from bench.report.page import styles
 from bench.report.shapes import Chart, Group, Lane, Message, Span
 from bench.workloads.key_value.requests import Get, Put
 from faults.kinds import (
     Cut,
     Delay,
+    Kill,
     Pause,
+    Reset,
+    SlowDisk,
+    Strand,
 )
 from faults.links import Mode
 from tests.unit.bench.records import active, links
@@ -60,10 +67,10 @@ def busy(client: int, at_s: float, response: Response = OK, *, last_took_s: floa
 def chart(
     *timeline: Record,
     history: tuple[Operation, ...] = (),
-    results: tuple[CheckResult, ...] = (),
+    violation: CheckResult | None = None,
     **traces: tuple[TraceRecord, ...],
 ) -> Chart:
-    return chart_of(Evidence(history, traces, timeline), ["n1", "n2"], results)
+    return chart_of(Evidence(history, traces, timeline), ["n1", "n2"], violation)
 
 
 def lanes(result: Chart, group: Group) -> dict[str, Lane]:
@@ -72,6 +79,11 @@ def lanes(result: Chart, group: Group) -> dict[str, Lane]:
 
 def spans_of(lane: Lane) -> list[tuple[float, float, str]]:
     return [(span.from_s, span.to_s, span.label) for span in lane.spans]
+
+
+def faults_of(result: Chart, name: str) -> list[list[tuple[float, float, str]]]:
+    (lane,) = (lane for lane in result.lanes if lane.name == name)
+    return [[(span.from_s, span.to_s, span.label) for span in row] for row in lane.faults]
 
 
 # Nodes and links
@@ -112,25 +124,49 @@ def test_roles_keep_their_names_and_omit_unknown_terms() -> None:
     assert "replica &lt;1>" in drawn(result) or "replica &lt;1&gt;" in drawn(result)
 
 
-def test_faults_of_one_class_share_a_lane() -> None:
+def test_link_faults_share_the_lane_of_the_network() -> None:
     result = chart(
         *active(Cut(links=links("n1->n2", "n2->n1"), mode=Mode.HOLD), 1.0, 2.0),
         *active(Cut(links=links("client->n1"), mode=Mode.REFUSE), 3.0),
         ScenarioEnded(4.0),
     )
-    assert {name: spans_of(lane) for name, lane in lanes(result, Group.FAULTS).items()} == {
-        "cut": [(1.0, 2.0, "n1<->n2 are cut (hold)"), (3.0, 4.0, "client->n1 is cut (refuse)")],
-    }
+    assert faults_of(result, "network") == [[(1, 2, "cut (hold): n1 ↔ n2"), (3, 4, "cut (refuse): client → n1")]]
 
 
-def test_overlapping_link_faults_get_separate_lanes() -> None:
+def test_overlapping_faults_get_three_rows_of_which_the_last_combines_the_rest() -> None:
+    delays = [active(Delay(links=links("n1->n2"), latency_ms=at_s), at_s) for at_s in (1, 2, 3, 4)]
+    first, second, third, fourth = (f"delayed by {at_s} ms: n1 → n2" for at_s in (1, 2, 3, 4))
+    rows = faults_of(chart(*itertools.chain(*delays), ScenarioEnded(5)), "network")
+    assert rows == [[(1, 5, first)], [(2, 5, second)], [(3, 4, third), (4, 5, f"{fourth}; {third}")]]
+
+
+def test_the_bar_of_a_fault_lasts_as_long_as_its_effect() -> None:
     result = chart(
-        *active(Delay(links=links("n1->n2"), latency_ms=100), 1.0),
-        *active(Cut(links=links("n1->n2"), mode=Mode.HOLD), 2.0),
-        ScenarioEnded(4.0),
+        *active(Kill("n1"), 1, 1.1),
+        Killed(1, "n1"),
+        Started(3, "n1"),
+        *active(SlowDisk("n2", latency_ms=4000), 1, 2),
+        *active(Strand(links=links("n2->n1"), forever=True), 4, 5),
+        *active(Reset(links=links("n2->n1")), 7, 7),
+        ScenarioEnded(9),
     )
-    labels = [spans_of(lane) for lane in result.lanes if lane.group is Group.FAULTS]
-    assert labels == [[(1.0, 4.0, "n1->n2 is delayed by 100 ms")], [(2.0, 4.0, "n1->n2 is cut (hold)")]]
+    assert faults_of(result, "n1") == [[(1, 3, "killed")]]
+    assert faults_of(result, "n2") == [[(1, 2, "slowed by 4000 ms per fsync"), (2, 6, "an fsync may still be delayed")]]
+    assert faults_of(result, "network")[0][0] == (4, 7, "silent until reconnected: n2 → n1")
+
+
+@pytest.mark.parametrize(
+    "silence",
+    [
+        active(Pause("n1"), 2, 4),
+        active(Cut(links=links("client->n1")), 2, 4),
+        [ViewsPolled(2, 2, ()), ViewsPolled(3, 3, ()), ViewsPolled(4, 4, (View("n1", None, "n1"),))],
+    ],
+)
+def test_a_status_is_old_while_the_node_does_not_respond(silence: list[Record]) -> None:
+    result = chart(Status(1, "n1", 1, "Leader", None), *silence, ScenarioEnded(60))
+    shown = spans_of(lanes(result, Group.NODES)["n1"])
+    assert shown == [(1, 2, "leader"), (2, 4, "old status: leader"), (4, 60, "leader")]
 
 
 def test_events_after_scenario_end_are_not_drawn() -> None:
@@ -144,14 +180,18 @@ def test_a_new_class_of_fault_is_labelled_however_short_it_is() -> None:
         state = "irradiated"
 
     result = chart(*active(CosmicRay("n2"), 2.0, 2.0), ScenarioEnded(7.0))
-    assert spans_of(lanes(result, Group.FAULTS)["cosmic ray"]) == [(2.0, 2.0, "n2 is irradiated")]
-    assert ">cosmic ray</text>" in drawn(result)
+    assert faults_of(result, "n2") == [[(2.0, 2.0, "irradiated")]]
+    picture = ET.fromstring(drawn(result))
+    (label,) = picture.iterfind(f".//{SVG}text[@class='fault']")
+    (bar,) = picture.iterfind(f".//{SVG}rect[@class='fault'][{SVG}title]")
+    assert label.get("display") is None
+    assert float(bar.attrib["width"]) > 0
 
 
 def test_an_exit_looks_different_from_a_kill() -> None:
     result = chart(Killed(1.0, "n1"), Started(2.0, "n1"), Exited(3.0, "n1", 2), ScenarioEnded(4.0))
     shown = [(span.kind, span.label) for span in lanes(result, Group.NODES)["n1"].spans]
-    assert shown == [("down", "down"), ("exited", "exited with status 2")]
+    assert shown == [("running", "running"), ("down", "down"), ("exited", "exited with status 2")]
 
 
 # Clients
@@ -161,14 +201,12 @@ def test_cited_operations_get_own_lanes_with_notes() -> None:
     write, read = put(1.0), Operation(3, "n2", Get("k"), Response(Outcome.OK, result=None), 2.0, 2.01)
     cited = OperationRef(write.client, 1.0), OperationRef(read.client, 2.0, "it could have returned 'v'")
     violation = CheckResult("linearizable", Verdict.INVALID, "it cannot be linearized", 2.01, operations=cited)
-    result = chart(ScenarioEnded(9.0), history=(write, read, *busy(4, 3.0)), results=(violation,))
+    result = chart(ScenarioEnded(9.0), history=(write, read, *busy(4, 3.0)), violation=violation)
     shown = [lane.spans[0].label for lane in result.lanes if lane.group is Group.EVIDENCE]
-    assert shown == ["to n1: put k = v: ok", "to n2: get k: ok, no value", "it could have returned 'v'"]
+    assert shown == ["to n1: put k = v: ok", "to n2: get k: ok, no value; it could have returned 'v'"]
     assert list(lanes(result, Group.CLIENTS)) == ["client 4"]
-    assert result.violation_window is not None
-    assert result.violation_window[0] < 1.0 < 2.01 < result.violation_window[1], (
-        "from the first of them to the violation"
-    )
+    assert result.violation_window == (1.0, 2.01)
+    assert drawn(result).count('class="contradiction"') == 1
 
 
 def test_scenario_operations_get_labelled_lanes() -> None:
@@ -181,7 +219,7 @@ def test_scenario_operations_get_labelled_lanes() -> None:
 def test_large_run_keeps_detail_near_violation() -> None:
     history = tuple(put(index / 100, took_s=0.001) for index in range(4 * MAX_OPERATIONS))
     violation = CheckResult("state_machine_safety", Verdict.INVALID, "they do not", 30.0)
-    result = chart(history=history, results=(violation,))
+    result = chart(history=history, violation=violation)
     spans = lanes(result, Group.CLIENTS)["client 0"].spans
     single = [span.from_s for span in spans if "many" not in span.kind]
     assert len(single) == MAX_OPERATIONS
@@ -190,11 +228,10 @@ def test_large_run_keeps_detail_near_violation() -> None:
     assert f"{MAX_OPERATIONS:,} of {len(history):,} operations are drawn" in drawn(result), "the picture says so"
 
 
-def test_violation_window_is_the_decisive_period() -> None:
-    violation = CheckResult("service_recovers", Verdict.OUTAGE, "they do not", 50.0)
-    result = chart_of(Evidence((), {}, (ScenarioEnded(60.0),)), ["n1"], (violation,), final_burst_s=(5.0, 5.01))
-    assert result.violation_window is not None
-    assert 4.9 < result.violation_window[0] < 5.0 < 5.01 < result.violation_window[1] < 5.1
+def test_violation_window_begins_with_the_fault_before_it() -> None:
+    violation = CheckResult("service_recovers", Verdict.OUTAGE, "they do not", 50.0, since_s=40.0)
+    result = chart(*active(Pause("n2"), 1, 2), *active(Pause("n1"), 37, 39), ScenarioEnded(60), violation=violation)
+    assert result.violation_window == (37, 50)
 
 
 def test_aggregated_operations_are_counted() -> None:
@@ -203,7 +240,7 @@ def test_aggregated_operations_are_counted() -> None:
         put(10 + index / 100, responses[index >= MAX_OPERATIONS], took_s=0.001) for index in range(2 * MAX_OPERATIONS)
     ]
     violation = CheckResult("state_machine_safety", Verdict.INVALID, "they do not", 0.0)
-    result = chart(history=(*quiet,), results=(violation,))
+    result = chart(history=(*quiet,), violation=violation)
     (summed,) = [span for span in lanes(result, Group.CLIENTS)["client 0"].spans if "many" in span.kind]
     assert summed.kind == "unknown many"
     assert summed.text == f"{MAX_OPERATIONS} operations: 1500 unknown (timeout)"
@@ -237,7 +274,7 @@ def test_window_omits_shapes_that_ended_before_it() -> None:
     result = chart_of(evidence, ["n1"], from_s=4.0, now_s=6.0)
     (node,) = lanes(result, Group.NODES).values()
     assert spans_of(node) == [(3.0, 6.0, "follower, term 3")]
-    assert [(step.at_s, step.commit_index) for step in node.steps] == [(4.0, 7)]
+    assert [(step.at_s, step.commit_index) for step in lanes(result, Group.COMMITS)["n1"].steps] == [(4.0, 7)]
     assert list(lanes(result, Group.CLIENTS)) == ["client 1"]
     assert Group.SCENARIO not in {lane.group for lane in result.lanes}
 
@@ -303,33 +340,24 @@ def test_a_lane_shows_the_leader_of_a_system_without_terms() -> None:
 @pytest.mark.parametrize(("middle", "is_skipped"), [(Response(Outcome.UNKNOWN), True), (OK, False)])
 def test_the_axis_skips_a_long_time_in_which_nothing_succeeds(middle: Response, is_skipped: bool) -> None:
     history = (put(1), *(put(at_s, middle) for at_s in range(2, 99)), put(99))
-    picture = ET.fromstring(drawn(chart(ScenarioEnded(100), history=history)))
-    widths = [float(rect.attrib["width"]) for rect in picture.iterfind(f".//{SVG}g/{SVG}rect[@class='idle']")]
+    picture = ET.fromstring(drawn(chart(ScenarioEnded(100), history=history), styles()))
+    widths = [
+        float(rect.attrib["width"]) for rect in picture.iterfind(f".//{SVG}g[@class='time']/{SVG}rect[@class='idle']")
+    ]
     assert [width < 100 for width in widths] == [True] * is_skipped
 
 
 def test_rounds_are_numbered_and_an_outage_marks_the_one_in_which_it_began() -> None:
     rounds = [RoundEnded(at_s + 1, at_s, PlannedRound(name)) for at_s, name in enumerate("abc")]
-    result = chart(*rounds, results=(CheckResult("service_recovers", Verdict.OUTAGE, "no writes", 2.9, since_s=1.8),))
-    shown = [(span.label, span.kind) for span in lanes(result, Group.ROUNDS)[""].spans]
+    result = chart(*rounds, violation=CheckResult("service_recovers", Verdict.OUTAGE, "no writes", 2.9, since_s=1.8))
+    shown = [(span.label, span.kind) for span in lanes(result, Group.ROUNDS)["round"].spans]
     assert shown == [("1: a", "round"), ("2: b", "round suspect"), ("3: c", "round")]
-
-
-def test_the_cited_operations_and_the_latest_fault_are_next_to_the_nodes() -> None:
-    violation = CheckResult("linearizable", Verdict.INVALID, "stale read", 5.0, operations=(OperationRef(0, 4.5),))
-    faults = *active(Cut(links=links("n1->n2")), 1.0, 2.0), *active(Pause("n2"), 3.0, 4.0)
-    result = chart(*faults, history=(put(4.5),), results=(violation,))
-    assert [lane.name for lane in result.lanes if lane.name] == ["n1", "n2", "client 0", "pause", "cut"]
-
-
-def test_simultaneous_instant_faults_share_one_visible_bar() -> None:
-    result = chart(*active(Pause("n1"), 1.0, 1.0), *active(Pause("n2"), 1.0, 1.0), ScenarioEnded(2.0))
-    (bar,) = ET.fromstring(drawn(result)).iterfind(f".//{SVG}rect[@class='pause injected']")
-    assert bar.findtext(f"{SVG}title") == "n1 and n2 are paused"
-    assert float(bar.attrib["width"]) > 0
 
 
 def test_a_leader_that_steps_down_late_is_not_drawn_as_leader_of_the_next_term() -> None:
     late = record(3.0, "term", term=3), record(2.0, "role", term=3, role="Follower")
     result = chart(ScenarioEnded(4.0), n1=(*LED, *late))
-    assert spans_of(lanes(result, Group.NODES)["n1"])[-1] == (2.0, 4.0, "follower, term 3")
+    assert spans_of(lanes(result, Group.NODES)["n1"])[-2:] == [
+        (2, 3, "former leader, term 2"),
+        (3, 4, "follower, term 3"),
+    ]

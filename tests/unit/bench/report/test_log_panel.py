@@ -3,14 +3,14 @@
 from bench.core.evidence import Evidence, LogLine
 from bench.core.timeline import ApplicationStarted
 from bench.report.log_panel import MAX_CHARS, MAX_LINE_CHARS, LogPanel, log_panel
-from bench.report.shapes import Chart, Pin
+from bench.report.shapes import Chart
 
 EVIDENCE = Evidence((), {}, (ApplicationStarted(0, "alice", "alice.py"),))
 
 
 def panel_of(log: list[LogLine], *, with_applications: bool = True) -> LogPanel:
-    chart = Chart(to_s=len(log), lanes=(), pins=(Pin(len(log) / 2, "stale read"),))
-    return log_panel(log, EVIDENCE, chart, with_applications=with_applications)
+    chart = Chart(to_s=len(log), lanes=())
+    return log_panel(log, EVIDENCE, chart, [len(log) / 2], with_applications=with_applications)
 
 
 def test_of_a_long_log_it_keeps_the_lines_around_the_violation_and_says_so() -> None:

@@ -15,6 +15,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from bench.cluster.cluster import Cluster
+from bench.cluster.recovery.checklist import ChecklistRow, CheckState, RecoveryCheck
 from bench.commands.main import cli
 from bench.core.case import Case
 from bench.core.timeline import (
@@ -71,7 +72,7 @@ def test_report_describes_explains_and_reproduces_violation(
     write(result.stored)
     page = page_of(result.folder)
     violation = result.decisive
-    assert f'data-at="{violation.at_s}">{violation.reason}</a>' in page
+    assert f"<h1>{violation.reason}</h1>" in page
     assert describe_check(violation.check) in page
     assert "without checking the term of the preceding entry" in page, "the seeded bug"
     assert f"VIOLATION: {violation.reason}" in page, "the explanation"
@@ -80,21 +81,20 @@ def test_report_describes_explains_and_reproduces_violation(
     assert Case.from_json(base64.b64decode(address)) == case_file.load(BUGS["no_prev_check"].case_file), (
         "to be saved from it"
     )
-    assert "the only known messages are the votes that elected a leader" in page
 
 
 def test_one_event_gives_one_headline_and_other_checks_are_folded(runs: Path) -> None:
     first = CheckResult("fresh", Verdict.INVALID, "stale read; at n2", 0.1, details=("the read",), notes=("a pause",))
     second = CheckResult("ordered", Verdict.INVALID, "no legal order", 0.2)
     page = page_of(run_three_nodes(runs, checks=(lambda _: second, lambda _: first)).folder)
-    shown, folded = page.split('<details id="checks">')
-    assert re.search("<b>konsul</b>.*<h1>.*stale read; at n2.*</h1>.*the read.*a pause.*<svg", shown, re.DOTALL)
+    shown, folded = page.split('<div id="checks"')
+    assert re.search("<b>konsul</b>.*<h1>.*stale read; at n2.*</h1>.*<svg.*a pause.*the read", shown, re.DOTALL)
     for text in (second.reason, ">VALID<"):
         assert text in folded
         assert text not in shown
 
 
-def test_result_lists_faults_active_at_its_time(runs: Path) -> None:
+def test_the_fault_that_was_active_at_a_failure_is_named_first(runs: Path) -> None:
     def broken_while_cut(cluster: Cluster) -> None:
         with cluster.network.isolated("n1"):
             cluster.backend.pass_time(cluster.now_s + 1)
@@ -102,8 +102,17 @@ def test_result_lists_faults_active_at_its_time(runs: Path) -> None:
             cluster.backend.pass_time(cluster.now_s + 1)
             raise AssertionError("it was not to be")
 
-    (faults,) = re.findall("Active faults: (.*)</p>", page_of(run_three_nodes(runs, scenario=broken_while_cut).folder))
-    assert re.fullmatch(r"since \d+\.\d+ n1<->n2, n2<->n3 are cut \(blackhole\)\.", faults)
+    page = page_of(run_three_nodes(runs, scenario=broken_while_cut).folder)
+    active, healed = re.findall('<a class="chip".*<b>(.*)</a>', page)
+    assert active.startswith("cut (blackhole): n2 ↔ n1, n3</b>, since ")
+    assert re.fullmatch(r"cut \(blackhole\): n1 ↔ n2, n3</b>, \S+ to \S+ s", healed)
+
+
+def test_a_recovery_check_is_shown_in_every_state(runs: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    rows = [ChecklistRow(f"node {state}", check, state, "") for state in CheckState for check in RecoveryCheck]
+    monkeypatch.setattr("bench.report.terminal.applicable_recovery_checks", lambda *_: rows)
+    page = page_of(run_three_nodes(runs).folder)
+    assert [state for state in CheckState if f">{state}<" not in page] == []
 
 
 def test_a_cycle_is_drawn_with_a_sentence_per_edge(runs: Path) -> None:
