@@ -8,6 +8,7 @@ Run one from the root of the repository, as in `python -m tools.calibrate --help
 * `compare_speed`: the simulator's speed at two commits.
 * `time_sets_and_counters`, `time_transactions`: the time and memory that `check` needs for long histories.
   `check_timing` has their common parts, and is no command.
+* `time_report`: how long a browser takes to open the report of 100,000 operations.
 * `ext4.compare`: the model of a power loss against a real kernel in QEMU.
 * `arm64.guest`: the main tests, a power loss and clock jumps on arm64 Linux in QEMU.
 * `network.compare`: the bench's links against a real kernel with nftables.
