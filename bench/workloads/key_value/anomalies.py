@@ -274,7 +274,8 @@ class _MissedWrite:
         key = self._history.key
         change = f"the deletion of {key}" if value is None else f"{key} = {shown_value(value)}"
         acknowledged = f"{change} was acknowledged by {write.node} at {write.completed_s:.4f}"
-        return f"{acknowledged}, but {listed(self._outdated_nodes)} read {shown_value(self._read.value)}"
+        readers = sorted({self._read.node, *self._outdated_nodes})
+        return f"{acknowledged}, but {listed(readers)} read {shown_value(self._read.value)}"
 
 
 def _reads_since(since_s: float, history: KeyHistory, wrong: Operation, replicas: Replicas) -> list[Operation]:
