@@ -200,7 +200,7 @@ def with_notes(result: CheckResult, evidence: Evidence) -> CheckResult:
 def causes_since_s(result: CheckResult, evidence: Evidence) -> float:
     """Return when the cluster last passed its checks before a violation, or 0. Any later fault may be its cause.
 
-    A lost write can stay unread for long, so the checks count only if they came before that write.
+    A lost write can stay unread for long, so the checks count only if they came before its value was last seen.
     """
     shown_s = result.since_s or result.at_s or evidence.end_s
     if result.verdict is Verdict.INVALID:
