@@ -36,7 +36,7 @@ STATUS_TTL_S = 0.4
 PICTURE_TTL_S = 1.0
 CHECK_TTL_S = 1.0
 REPORT_STATIC = Path(report.__file__).with_name("static")
-"""The timeline script and styles, shared with the report."""
+"""The scripts and styles of the timeline and of the drawing of nodes, shared with the report."""
 SECURITY_HEADERS = {
     "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
     "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",

@@ -354,10 +354,8 @@ async function paint() {
   for (let picture; !ended; await pause(PICTURE_MS)) {
     await untilVisible();
     const svg = await request("/picture").then((response) => response.text(), () => "");
-    const hadFocus = document.activeElement === $("#picture svg.chart");
     if (svg && picture) picture.update(svg);
     else if (svg) picture = draw($("#picture"), svg);
-    if (hadFocus) $("#picture svg.chart").focus({ preventScroll: true });
   }
 }
 
