@@ -31,6 +31,12 @@ ASYNCHRONOUS = Expectation(
     power_loss=VALID + INVALID,
     summary="loses writes in a partition, and sometimes in a crash: replication is asynchronous",
 )
+STUCK_PIPELINE = Expectation(
+    full_disk=VALID + OUTAGE,
+    failed_fsync=VALID + OUTAGE,
+    summary="after a follower's disk error, the leader "
+    "[may stop replicating](../../findings/hashicorp_612/README.md) to it",
+)
 EXPECTATIONS = {
     "consul": PASSES,
     "dqlite": Expectation(
@@ -45,12 +51,7 @@ EXPECTATIONS = {
     "nats": Expectation(
         failed_fsync=UNKNOWN, summary="passes; a failed fsync hits nothing: it syncs every two minutes"
     ),
-    "nomad": Expectation(
-        full_disk=VALID + OUTAGE,
-        failed_fsync=VALID + OUTAGE,
-        summary="after a follower's disk error, the leader "
-        "[may stop replicating](../../findings/hashicorp_612/README.md) to it",
-    ),
+    "nomad": STUCK_PIPELINE,
     "patroni": ASYNCHRONOUS,
     "patroni_etcd": ASYNCHRONOUS,
     "postgres": Expectation(summary="one plain server; passes, but the bench checks no data"),
@@ -66,7 +67,7 @@ EXPECTATIONS = {
     "redis_cluster": ASYNCHRONOUS,
     "valkey_cluster": ASYNCHRONOUS,
     "valkey_sentinel": ASYNCHRONOUS,
-    "vault": PASSES,
+    "vault": STUCK_PIPELINE,
     "zookeeper": PASSES,
 }
 UNTESTED = {"konsul-go"}
