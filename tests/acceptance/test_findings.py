@@ -6,6 +6,7 @@ must be the documented one. A fixed version gets one attempt.
 
 import json
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -28,12 +29,15 @@ JAVA_PROGRAMS = {
 """The programs that reproduce a bug without the bench, by the example that has their library."""
 
 
-def verdict_of(command: str, checkout: Checkout) -> str:
+def verdict_of(command: str, checkout: Checkout, wanted: str = "") -> str:
+    """Return the verdict of the command's run, or the `wanted` violation if it is one of several in that run."""
     if command.startswith("pytest"):
         (test,) = checkout.run_pytest(command)
         return test.verdict
     printed = json.loads(checkout.run(f"{command} --json").stdout)
     (run,) = printed if isinstance(printed, list) else [printed]  # A bug's name gives a result for each version.
+    if any(check["verdict"] == wanted for check in run.get("checks", ())):
+        return wanted
     return str(run["verdict"])
 
 
@@ -47,8 +51,8 @@ def test_a_bug_reproduces(name: str, tmp_path: Path, record_property: Record) ->
         install(affected)
         command += f" --system {affected}"
 
-    attempts = retry(lambda: verdict_of(command, checkout), REPRODUCTION_ATTEMPTS, until=lambda found: found != "VALID")
-    verdicts = list(attempts)
+    attempt = partial(verdict_of, command, checkout, RESULTS[name])
+    verdicts = list(retry(attempt, REPRODUCTION_ATTEMPTS, until=lambda found: found != "VALID"))
 
     record_property("result", f"{verdicts[-1]} in attempt {len(verdicts)}")
     assert verdicts[-1] in (RESULTS[name], OTHER_RESULTS.get(name))
