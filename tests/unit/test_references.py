@@ -1,8 +1,12 @@
 """The generated reference pages are current, and docstrings become Markdown."""
 
+import inspect
+import re
+
 import click
 import pytest
 
+from bench import api
 from bench.commands.main import GROUPS, cli
 from tools.references import FOLDER, PAGES, commands, generate, markdown
 
@@ -40,6 +44,17 @@ with cluster.inject(Pause("n1")): ...
 @pytest.mark.parametrize("name", PAGES)
 def test_a_generated_page_is_current(name: str) -> None:
     assert (FOLDER / name).read_text() == generate(name), "run: python -m tools.references"
+
+
+@pytest.mark.parametrize("kind", [api.Cluster, api.Load, api.RoundContext, api.Settings, api.Toxic])
+def test_the_api_page_has_the_types_and_the_whole_docstring_of_each_method(kind: type) -> None:
+    page = (FOLDER / "api.md").read_text()
+    for name, method in vars(kind).items():
+        if inspect.isfunction(method) and method.__doc__ and not name.startswith("_"):
+            section = page.partition(f"#### {kind.__name__}.{name}\n")[2].partition("\n##")[0]
+            missing = {word for word in re.findall(r"\w+", method.__doc__) if word not in section}
+            assert ") -> " in section, name
+            assert missing <= {"Args", "Example", "docs"}, name
 
 
 @pytest.mark.parametrize("name", GROUPS[commands.FAULTS])
