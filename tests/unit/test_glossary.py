@@ -1,4 +1,4 @@
-"""The reference explains each verdict, anomaly, outcome and fault kind that the output can name."""
+"""The reference explains each verdict, anomaly, outcome, fault kind and toxic that the output can name."""
 
 import re
 from collections.abc import Iterable
@@ -9,6 +9,7 @@ from bench.cluster.recovery.checklist import CheckState
 from bench.core.operations import Outcome
 from bench.core.verdict import Anomaly, Verdict
 from bench.search.selection import FAULT_NAMES
+from faults.kinds.links import TOXIC_ATTRIBUTES
 from faults.links import Mode
 from tests.docs import PAGES
 
@@ -19,6 +20,7 @@ TERMS_BY_PAGE = [
     ("contract.md", Outcome),
     ("faults.md", FAULT_NAMES),
     ("faults.md", Mode),
+    ("toxiproxy.md", TOXIC_ATTRIBUTES),
 ]
 
 
