@@ -40,6 +40,21 @@ jobs:
           sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
           .venv/bin/python -m tools.network.compare --kernel
 
+  newest-python:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.14"
+          cache: pip
+          cache-dependency-path: requirements-dev.txt
+      - run: python -m venv .venv && .venv/bin/pip install -q -r requirements-dev.txt
+      - run: .venv/bin/pytest
+
   fuzz:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
