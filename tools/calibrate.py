@@ -1,6 +1,6 @@
 """Measure how soon `explore` finds known problems, and that their safe twins pass.
 
-Prints the table of docs/guides/finding-bugs.md. Run it on quiet cores, after `tox -e acceptance`.
+Prints a table of the times. Run it on quiet cores, after `tox -e acceptance`.
 It takes hours.
 """
 
