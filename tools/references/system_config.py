@@ -3,6 +3,7 @@
 import json
 from collections.abc import Iterator, Mapping
 
+from bench.core.capabilities import CAPABILITIES
 from bench.systems.config.json_schema import WITH_FIELD, Schema, json_schema
 from bench.systems.config.schema import SystemConfig
 from tools.references import markdown
@@ -78,6 +79,11 @@ Requests have only these fields:
 
 To write the text `{name}` itself, double the braces: `{{name}}`. Braces around anything but a name need no doubling, so
 JSON can stay as it is."""  # noqa: E501
+CAPABILITIES_INTRODUCTION = """## Capabilities
+
+A *capability* is something that a test or a round `needs`. Some come from the machine, and others from the keys above.
+Without it, the test is skipped, and a search leaves the round out. `unsupported` switches a capability off. The name of
+a [client function](../guides/workloads.md), such as `cas`, is a capability too."""
 SHARED_KEYS = {
     "GetRequest": "PutRequest",
     "CasRequest": "PutRequest",
@@ -94,6 +100,8 @@ def page() -> str:
     for name in sorted(schema["definitions"], key=list(TABLES).index):
         blocks.extend(_table(name, schema["definitions"]))
     blocks.append(FIELDS)
+    blocks.append(CAPABILITIES_INTRODUCTION)
+    blocks.append(markdown.bullets(f"**`{name}`**: {meaning}" for name, meaning in CAPABILITIES.items()))
     return markdown.join(blocks)
 
 
