@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import ipaddress
 import os
 import signal
@@ -207,6 +208,16 @@ def test_every_read_mode_returns_the_written_value(cluster: LiveCluster) -> None
         return [op.value for op in reads] if all(op.outcome is Outcome.OK for op in reads) else []
 
     assert cluster.wait_until(read, "a leader answers all") == ["v", "v", "v"]
+
+
+def test_threads_and_coroutines_can_share_the_cluster(cluster: LiveCluster) -> None:
+    keys = [f"thread-{number}" for number in range(4)]
+
+    async def write_all() -> None:
+        await asyncio.gather(*(asyncio.to_thread(cluster.put, key, key) for key in keys))
+
+    asyncio.run(write_all())
+    assert [cluster.read_newest(key) for key in keys] == keys
 
 
 def test_client_retries_until_there_is_a_leader(cluster: LiveCluster) -> None:

@@ -593,6 +593,10 @@ def test_only_a_request_changes_the_members_of_which_a_majority_must_serve(
     assert check_history(leaves + requests(), without_n3, Killed(1.5, "n2")).verdict is verdict
 
 
+def test_no_response_is_due_while_a_clock_is_wrong() -> None:
+    assert check_history(requests(), *active(ClockDrift("n3", 0.2), 1)).verdict is Verdict.SKIPPED
+
+
 def test_a_small_latency_is_not_suggested_as_the_cause() -> None:
     faults = *active(Delay(links=PAIRS, latency_ms=1), 0.5), *active(Pause("n3"), 1)
     history = requests(2, 22) + requests(22, 24, OK)

@@ -250,6 +250,13 @@ def test_a_search_says_why_it_has_tested_too_little(
     assert result.verdict is Verdict.UNKNOWN
 
 
+@pytest.mark.parametrize(("met", "verdict"), [(1, Verdict.UNKNOWN), (2, Verdict.VALID)])
+def test_half_of_a_few_chosen_rounds_must_meet_their_precondition(met: int, verdict: Verdict) -> None:
+    names = [spec.name for spec in space_of().rounds[:4]]
+    space = space_of().with_rounds(select_rounds(names, ROUNDS), None)
+    assert result_of(space, BASIC_FAULTS, names[:met]).verdict is verdict
+
+
 def test_a_fault_that_the_system_cannot_have_is_not_required(tmp_path: Path) -> None:
     space = described(tmp_path, 'unsupported = ["power_loss"]')
     assert result_of(space, ("kill", "pause", "cut"), MET).verdict is Verdict.VALID

@@ -4,7 +4,7 @@ import ast
 import inspect
 import re
 import runpy
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from unittest.mock import MagicMock
 
@@ -12,7 +12,7 @@ import pytest
 
 from bench.api import CLIENT, Cluster, Cut, Delay, Evidence, Get, Kill, Link, Pause, Put, Toxic, cuts
 from bench.backends.simulated.backend import SimulatedCluster
-from bench.control.command_log import recording_commands
+from bench.control.command_log import record_last_state, recording_commands
 from bench.core import steps
 from bench.core.analysis.periods import fault_periods
 from bench.core.case import Case
@@ -25,6 +25,7 @@ from bench.scenarios.steps.codegen import write_steps, write_test
 from bench.scenarios.steps.derivation import derive_steps
 from bench.workloads.key_value.requests import Freshness
 from faults.errors import UserError
+from tests.docs import PAGES
 from tests.plans import plan
 
 
@@ -217,6 +218,25 @@ def test_the_test_and_the_replay_of_the_stored_case_do_the_same(script: Script, 
 
     assert list(tested.history) == list(replayed.history)
     assert fault_times(tested) == fault_times(replayed) != []
+
+
+def test_the_commands_of_the_readme_give_its_test_except_for_the_pauses() -> None:
+    with SimulatedCluster(plan(3)) as cluster:
+        person = Person(cluster)
+        person.send("leader", Put("price", "10"))
+        person.cut([person.leader], person.followers)
+        person.pause(5)
+        person.send("leader", Put("price", "12"))
+        person.do(steps.Heal())
+        person.pause(5)
+        record_last_state(cluster)
+        derived = derive_steps(cluster.backend.evidence(), cluster.plan)
+
+    def without_pauses(lines: Iterable[str]) -> list[str]:
+        return [line.strip() for line in lines if "cluster.wait(" not in line]
+
+    shown = PAGES["README.md"].partition("def test_recorded_steps(cluster):\n")[2].partition("```")[0]
+    assert without_pauses(write_steps(derived, 3, asserts=True)) == without_pauses(shown.splitlines())
 
 
 def fault_times(cluster: Cluster) -> list[object]:
