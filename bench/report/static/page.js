@@ -25,7 +25,7 @@ function showStates() {
     if (row.at > moment) break;
     last[row.kind]?.set(row.source, row);
   }
-  const faultsOf = (name) => last.faults.get(name)?.parts ?? [];
+  const faultsOf = (name) => last.faults.get(name)?.parts.flatMap((label) => label.split("; ")) ?? [];
   const stateOf = (name) => last.state.get(name)?.parts ?? ["down", "not started"];
   const endpoint = (name) => {
     const [kind] = stateOf(name);
