@@ -180,7 +180,7 @@ class CheckResult:
     since_s: float | None = field(default=None, compare=False)
     """For an outage, the time from which progress was due."""
     operations: tuple[OperationRef, ...] = field(default=(), compare=False)
-    """The operations that demonstrate the violation. The HTML page gives each a lane."""
+    """The operations that demonstrate the violation. The HTML page draws the last four."""
     cycle: tuple[Edge, ...] = field(default=(), compare=False)
     """The dependencies that contradict each other; the HTML page draws them."""
     signature: FailureSignature | None = field(default=None, compare=False)
