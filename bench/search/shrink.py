@@ -24,7 +24,7 @@ from bench.runs.outcomes import FAILED_WAIT, STOPPED
 from bench.scenarios.steps.calls import RETRIED
 from bench.scenarios.steps.from_rounds import candidate_steps
 from bench.search.case_result import CaseResult
-from faults.kinds import Cut, FailedFsync, FullDisk, Pause, Stop
+from faults.kinds import Cut, FailedFsync, Fault, FullDisk, Pause, Stop
 
 ROUNDS_PER_ATTEMPT = 6
 """A smaller case must fail within about this many rounds."""
@@ -292,6 +292,13 @@ def _always_succeeds(step: Step) -> bool:
     return isinstance(step, steps.Wait | steps.AwaitDeadline | steps.Heal | steps.StopClients)
 
 
+def _is_halted(nodes: str | Sequence[str], faults: Iterable[Fault]) -> bool:
+    """Return whether one of the faults may have left one of the `nodes` frozen, or made it exit."""
+    halting = (fault for fault in faults if isinstance(fault, Pause | FailedFsync | FullDisk))
+    halted = {node for fault in halting for node in fault.named()}
+    return not halted.isdisjoint([nodes] if isinstance(nodes, str) else nodes)
+
+
 def _tidied(remaining: Iterable[Step]) -> tuple[Step, ...]:
     """Drop redundant steps and merge adjacent waits. Return () if the remaining steps cannot work."""
     kept: list[Step] = []
@@ -301,7 +308,9 @@ def _tidied(remaining: Iterable[Step]) -> tuple[Step, ...]:
         match step:
             case steps.Heal(only=str(only)) if only not in {type(fault).__name__ for fault in faults}:
                 continue
-            case steps.Restart(wipe=False, older=False, without="") if not has_stop:
+            case steps.Restart(nodes, wipe=False, older=False, without="") if not (
+                has_stop or _is_halted(nodes, faults)
+            ):
                 continue
             case _ if _awaits_failover(step) and not faults:
                 return ()

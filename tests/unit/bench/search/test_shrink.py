@@ -21,7 +21,7 @@ from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
 from bench.search.pool import WorkerPool
 from bench.search.shrink import ShrinkProgress, fallbacks, shrink_case
-from faults.kinds import FullDisk, Pause
+from faults.kinds import FullDisk, Kill, Pause
 from tests.unit.bench.cases import rounds_of
 from tests.unit.bench.searches import this_process
 
@@ -147,6 +147,14 @@ def test_a_step_stays_if_a_correct_system_needs_it_for_a_later_wait(
     found = (steps.Inject(Pause("n1")), *rest)
     smallest = shrink(Case(body=Steps(steps=found)), lambda case: found[0] in case.body.entries)
     assert smallest.case.body.entries == found
+
+
+def test_a_restart_stays_if_it_ends_a_pause_before_a_wait(shrink: Shrink) -> None:
+    pause = steps.Inject(Pause("n1"))
+    rest = (steps.Restart("n1"), steps.AwaitCatchUp("n1"))
+    found = (pause, steps.Inject(Kill("n1")), *rest)
+    smallest = shrink(Case(body=Steps(steps=found)), lambda case: pause in case.body.entries)
+    assert smallest.case.body.entries == (pause, *rest)
 
 
 def test_the_first_attempt_is_the_failing_round_alone(tmp_path: Path) -> None:
