@@ -77,6 +77,8 @@ class CaseRunner:
         if run.verdict in (Verdict.VALID, Verdict.SKIPPED) and not self.keep_all:
             store.remove(run.folder)
         result = CaseResult.of(run.executed_case(case) if self.search else case, run)
+        if self.search:
+            result = result.with_ignored(self.search.ignored)
         for failure in result.by_signature()[:1]:
             store.write_atomically(run.folder / store.CASE, (case if case.violation else failure.case).to_json())
         return result

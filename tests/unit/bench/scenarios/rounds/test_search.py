@@ -124,6 +124,16 @@ def test_each_finding_replays_a_case_of_its_own(tmp_path: Path) -> None:
         assert Path(file).exists()
 
 
+def test_the_case_of_an_unshrunk_finding_keeps_what_its_search_ignored(tmp_path: Path) -> None:
+    known = "no writes after strand"
+    result = bench(tmp_path, f"{EXPLORE} --seeds 1 --rounds rounds.py,two_panics --for 1ms --ignore '{known}'")
+    first, *_ = json.loads(result.stdout)["summary"]["violations"]
+    (file,) = re.findall(r"replay (\S+)", first["replay"])
+    violation = case_file.read(Path(file)).violation
+    assert violation is not None
+    assert violation.ignored == (known,)
+
+
 def test_a_finding_is_shrunk_to_one_round_that_fails_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bench.search.shrink.LOAD_ALONE", (PlannedRound("harmless"),))  # The real one is slow.
     (tmp_path / "long.json").write_bytes(
