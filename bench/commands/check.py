@@ -128,6 +128,9 @@ def _check_run(run: StoredRun, system: SystemSpec | None) -> Verdict:
     verdict = combined(results)
     distinct = distinct_violations(results)
     shown = [found for found in results if not found.is_secondary or found in distinct]
+    if distinct:
+        evidence = run.evidence()
+        shown = [terminal.with_events(found, evidence) if found in distinct else found for found in shown]
     lines = [*terminal.results(shown), *terminal.advice(shown)]
     if run.manifest.kind is RunKind.UP:
         lines = [re.sub(f"^{Verdict.VALID} ", "passed", line) for line in lines]

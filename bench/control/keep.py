@@ -93,7 +93,8 @@ def kept(cluster: Cluster, failure: CheckResult, stop_requests: StopRequests) ->
     with registry.reserved(name), serving(name, cluster, stop_requests) as commands:
         out = console()
         print_lines(out, f"{store.read(backend.recording.folder).manifest.name} failed; its cluster is still running:")
-        print_lines(out, "\n".join(f"  {line}" for line in terminal.result(failure)))
+        explained = terminal.with_events(failure, backend.evidence())
+        print_lines(out, "\n".join(f"  {line}" for line in terminal.result(explained)))
         print_lines(out, "\n".join(terminal.sections(stuck_nodes([failure], backend.evidence()))))
         out.print(cluster_table(commands.status()), soft_wrap=not out.is_terminal)
         for node in cluster.nodes:

@@ -3,6 +3,7 @@
 import math
 import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 from bench import FUZZER, PROGRAM, option_name
@@ -18,6 +19,7 @@ from bench.core.operations import Access, Operation, Outcome
 from bench.core.schedule import Schedule
 from bench.core.steps import Spawn, Steps
 from bench.core.text import event_listing
+from bench.core.text.events import EventKind
 from bench.core.timeline import ApplicationStopped, RoundEnded, Signalled, ViewsPolled
 from bench.core.verdict import (
     CheckResult,
@@ -301,6 +303,19 @@ def result(result: CheckResult, evidence: Evidence | None = None, system: str = 
     yield from (f"{indent}active fault: {line}" for line in active_faults(evidence, result.at_s))
 
 
+def with_events(violation: CheckResult, evidence: Evidence) -> CheckResult:
+    """Return the violation with its faults and operations among its details, for an output without a timeline."""
+    at_s = evidence.end_s if violation.at_s is None else violation.at_s
+    explanation = black_box_causes(violation, evidence, at_s).shortened(rows=0)
+    events = [event for event in explanation.events if event.is_essential]
+    if violation.details:  # They already describe the operations.
+        events = [event for event in events if event.kind is not EventKind.RESPONSE]
+    if not events:
+        return violation
+    lines = replace(explanation, events=tuple(events)).lines()
+    return replace(violation, details=(*violation.details, "events before it:", *(f" {line}" for line in lines)))
+
+
 def advice(items: Iterable[CheckResult]) -> list[str]:
     """Return the results' distinct advice lines. Print them after the evidence: following advice can hide a bug."""
     return list(dict.fromkeys(f"advice: {line}" for item in items for line in advice_of(item)))
@@ -405,17 +420,19 @@ def interactive_result(run: StoredRun) -> list[str]:
             "not checked yet, because the run is large; to check it and store the result:",
             f"  {PROGRAM} check {run.id}",
         ]
+    evidence = run.evidence()
     if combined(stored.all) is Verdict.VALID:
         lines = [NO_VIOLATION]
     else:
-        lines = results(notable(stored.all), system=system_of(run.manifest))
+        violations = [with_events(found, evidence) for found in distinct_violations(stored.all)]
+        lines = results(violations or notable(stored.all), system=system_of(run.manifest))
     if first_violation(stored.all) is None:
-        lines += service_warnings(run.evidence())
+        lines += service_warnings(evidence)
     skipped = [found for found in stored.offline if found.verdict is Verdict.SKIPPED]
     worth_a_line = [found for found in skipped if found.check in (REAL_PARTITIONS, views.CHECK, NO_DATA.check)]
     skipped_items = [found for found in stored.online if found.verdict is Verdict.SKIPPED]
     lines += results([*skipped_items, *worth_a_line])
-    lines += _interactive_notes(run)
+    lines += _interactive_notes(run, evidence)
     if case := run.case():
         if case.violation and not case.applications:
             lines.append(shrink_line(run.folder / CASE, run.manifest.system, run.manifest.visibility, None))
@@ -423,13 +440,12 @@ def interactive_result(run: StoredRun) -> list[str]:
     return lines
 
 
-def _interactive_notes(run: StoredRun) -> Iterator[str]:
+def _interactive_notes(run: StoredRun, evidence: Evidence) -> Iterator[str]:
     """Yield a note for each signal that the bench did not send, and for each background application that failed."""
     case = run.case()
     if case is None:
         return
     awaited = {step.name for step in case.body.entries if isinstance(step, Spawn) and step.waits}
-    evidence = run.evidence()
     for signalled in evidence.records(Signalled):
         yield f"note: {signalled.node} {signalled.phrase} at {signalled.at_s:.1f} s, which counts as one of your steps"
     failures = {stop.node: stop for stop in evidence.records(ApplicationStopped) if stop.by_itself and stop.exit_code}

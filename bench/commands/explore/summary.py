@@ -52,7 +52,7 @@ class _Finding:
         self._search = search
 
     def describe(self, rows: float) -> list[str]:
-        """Explain the failure in about `rows` screen rows. Omits the evidence if `rows` is 0 or no run exists."""
+        """Explain the failure in about `rows` screen rows. With 0, the only evidence is operations and faults."""
         run = self.failure.run
         replay = self.replay_command()
         commands = [
@@ -64,6 +64,8 @@ class _Finding:
             violation = self.violation(names_round=False)
             return [*brief(view_of(run.stored), [violation], replay, rows - len(commands)), *commands]
         violation = replace(self.violation(), details=())
+        if run and has_report:
+            violation = terminal.with_events(violation, run.stored.evidence())
         system = terminal.system_of(run.stored.manifest) if run else ""
         lines = [*terminal.result(violation, system=system), *terminal.advice([violation])]
         if run and has_report:

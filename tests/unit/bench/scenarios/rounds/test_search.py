@@ -115,6 +115,12 @@ def test_a_search_with_a_finding_explains_it_at_once_and_ends_with_one_screen(op
     assert worst["reason"] in html.unescape(Path(document["page"]).read_text())
 
 
+def test_a_further_finding_lists_its_faults(tmp_path: Path) -> None:
+    result = bench(tmp_path, f"{EXPLORE} --seeds 1 --rounds rounds.py,two_panics --for 1ms")
+    _, second = json.loads(result.stdout)["summary"]["violations"]
+    assert "was killed" in result.stderr.rpartition(second["reason"])[2]
+
+
 def test_each_finding_replays_a_case_of_its_own(tmp_path: Path) -> None:
     result = bench(tmp_path, f"{EXPLORE} --seeds 1 --rounds rounds.py,two_panics --for 1ms")
     first, second = json.loads(result.stdout)["summary"]["violations"]
