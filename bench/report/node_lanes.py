@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from bench.checkers.traces import leaderships
-from bench.core.analysis.periods import down_periods
+from bench.core.analysis.periods import Period, down_periods, periods_of
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.status import UNKNOWN_ROLE
 from bench.core.text.events import phrase
@@ -82,7 +82,8 @@ def lane(node: str, evidence: Evidence, from_s: float, to_s: float) -> Lane:
     ]
     downtimes = list(_downtimes(node, evidence, to_s))
     stops = [_RoleChange(down.from_s) for down in downtimes if down.from_s < down.to_s]
-    roles = _role_spans(node, [*expired, *_role_changes(trace), *reported, *stops], to_s)
+    traced = _role_changes(trace, periods_of(evidence, Pause, node=node))
+    roles = _role_spans(node, [*expired, *traced, *reported, *stops], to_s)
     if not trace:
         roles = _with_old_statuses(roles, sorted(_unobserved(node, evidence)))
     return Lane(
@@ -146,7 +147,7 @@ ROLES = {
     "Follower": ("follower", "follower"),
     "Candidate": ("candidate", "candidate"),
     "PreCandidate": ("candidate", "pre-candidate"),
-    "Former": ("role", "former leader"),
+    "Former": ("role", "leader without a lease"),
     "Started": ("running", "running"),
     UNKNOWN_ROLE: ("role", "no known leader"),
 }
@@ -181,7 +182,7 @@ def _role_spans(node: str, changes: Iterable[_RoleChange], to_s: float) -> Itera
         current = change
 
 
-def _role_changes(records: Iterable[TraceRecord]) -> Iterator[_RoleChange]:
+def _role_changes(records: Iterable[TraceRecord], pauses: Sequence[Period]) -> Iterator[_RoleChange]:
     role = ""
     at_s = 0.0
     led_term = 0
@@ -197,6 +198,8 @@ def _role_changes(records: Iterable[TraceRecord]) -> Iterator[_RoleChange]:
             case _:
                 continue
         if record["event"] == "role":
+            if led_term:  # A paused leader steps down only after it resumes.
+                at_s = max((pause.until_s for pause in pauses if pause.since_s < at_s < pause.until_s), default=at_s)
             if led_term and record["at_s"] < at_s:  # A step-down is dated back to the lease's end.
                 yield _RoleChange(record["at_s"], "Former", led_term, LEASE_EXPIRED)
             led_term = record["term"] if role == "Leader" else 0

@@ -358,6 +358,13 @@ def test_a_leader_that_steps_down_late_is_not_drawn_as_leader_of_the_next_term()
     late = record(3.0, "term", term=3), record(2.0, "role", term=3, role="Follower")
     result = chart(ScenarioEnded(4.0), n1=(*LED, *late))
     assert spans_of(lanes(result, Group.NODES)["n1"])[-2:] == [
-        (2, 3, "former leader, term 2"),
+        (2, 3, "leader without a lease, term 2"),
         (3, 4, "follower, term 3"),
     ]
+
+
+def test_a_paused_leader_steps_down_only_when_it_resumes() -> None:
+    backdated = record(2.0, "role", term=2, role="Follower")
+    result = chart(*active(Pause("n1"), 1.5, 3), ScenarioEnded(4.0), n1=(*LED, backdated))
+    shown = spans_of(lanes(result, Group.NODES)["n1"])
+    assert shown[-2:] == [(2, 3, "leader without a lease, term 2"), (3, 4, "follower, term 2")]
