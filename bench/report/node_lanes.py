@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from bench.checkers.traces import leaderships
-from bench.core.analysis.periods import Period, down_periods, periods_of
+from bench.core.analysis.periods import Period, down_periods, fault_periods, periods_of
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.status import UNKNOWN_ROLE
 from bench.core.text.events import phrase
@@ -23,7 +23,7 @@ from bench.core.timeline import (
 )
 from bench.report.fault_bars import effective_periods, fault_rows
 from bench.report.shapes import CommitStep, Group, Lane, Mark, Message, Span
-from faults.kinds import Pause
+from faults.kinds import Kill, Pause, PowerLoss
 from faults.links import CLIENT
 
 COMMIT_BUCKETS = 400
@@ -110,12 +110,21 @@ def _unobserved(node: str, evidence: Evidence) -> Iterator[tuple[float, float]]:
     The age of a status record does not show this, because only changes are recorded.
     """
     for period in evidence.derive(effective_periods):
-        if node in period.nodes and (isinstance(period.fault, Pause) or CLIENT in period.nodes):
+        # A node halts at once, but the end of its process can be recorded a second later.
+        is_killed = isinstance(period.fault, Kill) and not period.fault.during_fsync
+        if period.target == node and (is_killed or isinstance(period.fault, Pause | PowerLoss)):
+            yield period.since_s, period.until_s
+    for period in fault_periods(evidence.timeline):
+        if node in period.nodes and CLIENT in period.nodes:
             yield period.since_s, period.until_s
     if not all(start.has_clients for start in evidence.records(Started) if start.node == node):
         return  # Such a node has no view.
-    polls = [(poll.at_s, any(view.node == node for view in poll.views)) for poll in evidence.records(ViewsPolled)]
-    polls += [(status.at_s, True) for status in evidence.records(Status) if status.node == node]
+    polls = [(status.at_s, True) for status in evidence.records(Status) if status.node == node]
+    for poll in evidence.records(ViewsPolled):
+        if any(view.node == node for view in poll.views):
+            polls.append((poll.at_s, True))
+        else:
+            polls += [(poll.since_s, False), (poll.at_s, False)]
     for (since_s, has_responded), (until_s, _) in itertools.pairwise([*sorted(polls), (math.inf, True)]):
         if not has_responded:
             yield since_s, until_s

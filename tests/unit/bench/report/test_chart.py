@@ -160,13 +160,20 @@ def test_the_bar_of_a_fault_lasts_as_long_as_its_effect() -> None:
     [
         active(Pause("n1"), 2, 4),
         active(Cut(links=links("client->n1")), 2, 4),
-        [ViewsPolled(2, 2, ()), ViewsPolled(3, 3, ()), ViewsPolled(4, 4, (View("n1", None, "n1"),))],
+        active(Strand(links=links("client->n1"), forever=True), 2, 4),
+        [ViewsPolled(2.5, 2, ()), ViewsPolled(3, 3, ()), ViewsPolled(4, 4, (View("n1", None, "n1"),))],
     ],
 )
 def test_a_status_is_old_while_the_node_does_not_respond(silence: list[Record]) -> None:
     result = chart(Status(1, "n1", 1, "Leader", None), *silence, ScenarioEnded(60))
     shown = spans_of(lanes(result, Group.NODES)["n1"])
     assert shown == [(1, 2, "leader"), (2, 4, "old status: leader"), (4, 60, "leader")]
+
+
+def test_a_status_is_old_from_the_start_of_a_kill() -> None:
+    result = chart(Status(1, "n1", 1, "Leader", None), *active(Kill("n1"), 2), Killed(3, "n1"), ScenarioEnded(4))
+    shown = spans_of(lanes(result, Group.NODES)["n1"])
+    assert shown == [(1, 2, "leader"), (2, 3, "old status: leader"), (3, 4, "down")]
 
 
 def test_events_after_scenario_end_are_not_drawn() -> None:
