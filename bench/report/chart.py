@@ -62,13 +62,15 @@ def chart_of(
     window = _window(violation, pin.at_s, evidence, final_burst_s) if violation and pin else None
     programs = [node_lanes.lane(node, evidence, from_s, to_s) for node in members]
     programs += [node_lanes.application_lane(name, evidence, from_s, to_s) for name in evidence.applications]
-    upper = [Lane(group=Group.NETWORK, name="network", faults=fault_rows(on_links, from_s, to_s) or ((),))]
+    network = Lane(group=Group.NETWORK, name="network", faults=fault_rows(on_links, from_s, to_s) or ((),))
+    upper = []
     row_limit = max(1, FAULT_ROWS_OF_NODES // len(members))
-    for lane in programs:
-        if now_s is None:
-            rows = fewest_rows(lane.faults, window or (from_s, to_s), row_limit)
-        else:  # Always one row, so that a node's fault does not shift the lanes below it.
-            rows = fewest_rows(lane.faults, (from_s, to_s), 1) or ((),)
+    for lane in (network, *programs):
+        rows = lane.faults
+        if now_s is not None:  # Always one row, so that a fault does not shift the lanes below it.
+            rows = fewest_rows(rows, (from_s, to_s), 1) or ((),)
+        elif lane is not network:
+            rows = fewest_rows(rows, window or (from_s, to_s), row_limit)
         upper.append(msgspec.structs.replace(lane, faults=rows))
     instants = [pin.at_s] if pin else sorted({span.from_s for lane in upper for span in _bars(lane)})
 

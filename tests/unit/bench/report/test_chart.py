@@ -375,3 +375,13 @@ def test_a_paused_leader_steps_down_only_when_it_resumes() -> None:
     result = chart(*active(Pause("n1"), 1.5, 3), ScenarioEnded(4.0), n1=(*LED, backdated))
     shown = spans_of(lanes(result, Group.NODES)["n1"])
     assert shown[-2:] == [(2, 3, "leader without a lease, term 2"), (3, 4, "follower, term 2")]
+
+
+def test_faults_move_no_lane_of_a_run_in_progress() -> None:
+    def places(*timeline: Record) -> list[str | None]:
+        picture = ET.fromstring(drawn(chart_of(Evidence((), {}, timeline), ["n1", "n2"], now_s=5)))
+        return [name.get("y") for name in picture.iter(f"{SVG}text") if name.text in ("n1", "n2")]
+
+    link = links("n1->n2")
+    faults = Pause("n1"), SlowDisk("n1", latency_ms=9), Cut(links=link), Delay(links=link, latency_ms=9)
+    assert places(*(began for fault in faults for began in active(fault, 1))) == places()
