@@ -35,8 +35,6 @@ class FaultSummary(NamedTuple):
     since_s: float
     until_s: float
     text: str
-    was_over: bool
-    """Whether it had ended before the violation's operations or its outage began."""
 
 
 def effective_periods(evidence: Evidence) -> list[Period]:
@@ -156,4 +154,4 @@ def faults_before(violation: CheckResult, evidence: Evidence) -> list[FaultSumma
 
     recent = [fault for fault in begun if end_s(fault) + fault[0].delay_s >= since_s] or sorted(begun, key=end_s)[-1:]
     recent.sort(key=relevance, reverse=True)
-    return [FaultSummary(fault[0].since_s, end_s(fault), _describe(fault), end_s(fault) < began_s) for fault in recent]
+    return [FaultSummary(fault[0].since_s, end_s(fault), _describe(fault)) for fault in recent]
