@@ -87,7 +87,9 @@ export function drawTopology(element) {
     drawLine(set(line, { transform }), linkKind(forward, back), length, degrees);
     write(title, `${from} to ${to}: ${forward.join(" ") || "up"}\n${to} to ${from}: ${back.join(" ") || "up"}`);
 
-    const labels = [...new Set([...forward, ...back])].filter((label) => label !== "cut");
+    // Beside an arrow, a label reads as a fault in that direction.
+    const directions = [forward, back].filter((faults) => isCut(forward) === isCut(back) || !isCut(faults));
+    const labels = [...new Set(directions.flat())].filter((label) => label !== "cut");
     const x = (start.x + end.x) / 2;
     const y = (start.y + end.y) / 2;
     const side = Math.sign(Math.round(x - centre));
