@@ -5,10 +5,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
 
+from bench.core.analysis.periods import STATUS_LAG_S
 from bench.core.case import Case
 from bench.core.evidence import Evidence, LogLine
 from bench.core.steps import Steps
-from bench.core.verdict import CheckResult, distinct_violations, first_violation
+from bench.core.verdict import CheckResult, Verdict, distinct_violations, first_violation
 from bench.report.causes import Explanation, explain
 from bench.report.chart import chart_of
 from bench.report.log_excerpts import read_log
@@ -44,9 +45,15 @@ class RunView:
     @cached_property
     def violations(self) -> list[CheckResult]:
         """The distinct violations, the earliest first."""
-        return sorted(
-            distinct_violations(self.results), key=lambda found: math.inf if found.at_s is None else found.at_s
-        )
+        distinct = distinct_violations(self.results)
+        has_crash = any(violation.verdict is Verdict.CRASH for violation in distinct)
+
+        def order_s(violation: CheckResult) -> float:
+            # A test can fail on a node's exit before a poll records that exit.
+            lag_s = STATUS_LAG_S if has_crash and violation.verdict is Verdict.FAILED else 0.0
+            return math.inf if violation.at_s is None else violation.at_s + lag_s
+
+        return sorted(distinct, key=order_s)
 
     @property
     def chart(self) -> Chart:

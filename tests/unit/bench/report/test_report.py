@@ -94,6 +94,14 @@ def test_one_event_gives_one_headline_and_other_checks_are_folded(runs: Path) ->
         assert text not in shown
 
 
+@pytest.mark.parametrize(("crashed_s", "first"), [(0.15, "n1 exited"), (5, "n1 did not start")])
+def test_a_crash_precedes_the_failure_that_revealed_it(runs: Path, crashed_s: float, first: str) -> None:
+    failure = CheckResult("started", Verdict.FAILED, "n1 did not start", 0.1)
+    crash = CheckResult("alive", Verdict.CRASH, "n1 exited", crashed_s)
+    page = page_of(run_three_nodes(runs, checks=(lambda _: failure, lambda _: crash)).folder)
+    assert re.findall("<h1>(.*)</h1>", page)[0] == first
+
+
 def test_the_fault_that_was_active_at_a_failure_is_named_first(runs: Path) -> None:
     def broken_while_cut(cluster: Cluster) -> None:
         with cluster.network.isolated("n1"):
