@@ -100,7 +100,8 @@ def timeout_fails_test(manifest: Manifest) -> bool:
 def _failed(cluster: Cluster, error: BaseException) -> CheckResult:
     # Report when the failure happened, not when the enclosing `with` blocks finished healing.
     at_s = cluster.now_s
-    if cluster.injector.keep_on_failure.last_error is error:
+    last_error = cluster.injector.keep_on_failure.last_error
+    if last_error is not None and last_error.__traceback__ is error.__traceback__:  # `without_pytest` copies an error.
         at_s = max(failure.at_s for failure in select(cluster.timeline, ScenarioFailed))
     return CheckResult(OUTCOME, Verdict.FAILED, headline(error), at_s, error_details(error))
 

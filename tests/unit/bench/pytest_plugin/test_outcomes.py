@@ -150,3 +150,17 @@ def test_skips(shared_cluster):
 def test_passes(shared_cluster): pass
 """
     assert run(pytester, tests).parseoutcomes() == {"passed": 1, "skipped": 1}
+
+
+@pytest.mark.parametrize("failure", ["assert False", "pytest.fail('timeout')"])
+def test_a_failure_is_dated_before_the_heal_of_its_block(pytester: pytest.Pytester, failure: str) -> None:
+    tests = f"""
+def test_it(cluster):
+    try:
+        with cluster.network.isolated("n1"): {failure}
+    finally:
+        cluster.wait(1)
+"""
+    run(pytester, tests)
+    (stored,) = store.runs_in(pytester.path / "runs").runs
+    assert "n1 ↔ n2, n3</b>, since " in stored.report.read_text(encoding="utf-8")
