@@ -281,7 +281,7 @@ def _outage_of_recovery(ended: RecoveryFinished, stall: Stall, evidence: Evidenc
         phrase = phrase.format(recovered="served", stuck="not back in service", seconds=round(lasted_s))
     signature = SPLIT_VIEWS if stall.is_about_views else FailureSignature("no recovery")
     result = CheckResult(RECOVERY, Verdict.OUTAGE, f"{phrase}: {stall.reason}", stall.at_s, stall.details, rule=kind)
-    result = replace(result, nodes=stall.nodes, since_s=ended.since_s, signature=signature)
+    result = replace(result, nodes=stall.nodes, since_s=ended.since_s, until_s=ended.at_s, signature=signature)
     served_s = {op.node: op.completed_s for op in evidence.history if op.ok and op.completed_s <= stall.at_s}
     silent = [node for node in stall.nodes if served_s.get(node, math.inf) < ended.since_s]
     if silent:  # A round may have waited for these nodes long before the recovery phase.
@@ -645,7 +645,7 @@ def _outage(
             break
     notes = () if has_ended else ("the outage had not ended when the run was checked",)
     result = CheckResult(CHECK, Verdict.OUTAGE, reason, due_s, rule=rule, notes=notes, signature=signature)
-    result = replace(result, nodes=nodes, since_s=since_s, operations=cite(failed))
+    result = replace(result, nodes=nodes, since_s=since_s, until_s=majority.until_s, operations=cite(failed))
     is_during_hang = since_s + lasted_s <= hang_end_s + evidence.settings.deadline_s
     return Outage(result, lasted_s if has_ended else math.inf, is_leader_disk_hang=is_during_hang)
 

@@ -83,7 +83,8 @@ def _outages(evidence: Evidence, ready: Ready, calm_since_s: float, calm_until_s
         reason = f"without a fault, the views differed for {until_s - since_s:.1f} s: {views.summary(found)}"
         nodes = tuple(dict.fromkeys(node for disagreement in found for node in disagreement.nodes))
         result = CheckResult(CHECK, Verdict.OUTAGE, reason, due_s, views.describe_disagreements(known, members))
-        yield Outage(replace(result, nodes=nodes, since_s=since_s, signature=liveness.SPLIT_VIEWS), agreed_s - since_s)
+        result = replace(result, nodes=nodes, since_s=since_s, until_s=until_s, signature=liveness.SPLIT_VIEWS)
+        yield Outage(result, agreed_s - since_s)
 
 
 def _disagreement_intervals(polls: Sequence[ViewsPolled], members: Sequence[str]) -> Iterator[Interval]:

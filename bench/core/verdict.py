@@ -179,6 +179,8 @@ class CheckResult:
     """The objects (`Request.objects`) for which `nodes[0]` gave a wrong response."""
     since_s: float | None = field(default=None, compare=False)
     """For an outage, the time from which progress was due."""
+    until_s: float | None = field(default=None, compare=False)
+    """For an outage that outlasted `at_s`, the time until which it was observed."""
     operations: tuple[OperationRef, ...] = field(default=(), compare=False)
     """The operations that demonstrate the violation. The HTML page draws the last four."""
     cycle: tuple[Edge, ...] = field(default=(), compare=False)

@@ -171,7 +171,7 @@ def _round_lanes(evidence: Evidence, violation: CheckResult | None) -> list[Lane
 def _outage_lanes(violation: CheckResult | None) -> Iterator[Lane]:
     if violation and violation.since_s is not None and violation.at_s is not None:
         label = f"progress was due from {violation.since_s:.2f} s on"
-        bar = Span(violation.since_s, violation.at_s, "outage", violation.reason, label)
+        bar = Span(violation.since_s, violation.until_s or violation.at_s, "outage", violation.reason, label)
         yield Lane(group=Group.EVIDENCE, name="outage", spans=(bar,))
 
 

@@ -144,6 +144,7 @@ def test_leaderless_majority_fails_at_the_deadline() -> None:
     result = check()
     assert result.verdict == Verdict.OUTAGE
     assert result.at_s == 10.0
+    assert result.until_s == 30.0
     expected = "n1, n2, n3 were up and connected, but had no leader for 30.0 s from 0.0000"
     assert result.reason == expected
 

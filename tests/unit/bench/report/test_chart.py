@@ -385,3 +385,9 @@ def test_faults_move_no_lane_of_a_run_in_progress() -> None:
     link = links("n1->n2")
     faults = Pause("n1"), SlowDisk("n1", latency_ms=9), Cut(links=link), Delay(links=link, latency_ms=9)
     assert places(*(began for fault in faults for began in active(fault, 1))) == places()
+
+
+def test_the_bar_of_an_outage_outlasts_its_detection() -> None:
+    outage = CheckResult("available", Verdict.OUTAGE, "no leader", 11, since_s=1, until_s=14)
+    (bar,) = lanes(chart(ScenarioEnded(20), violation=outage), Group.EVIDENCE)["outage"].spans
+    assert (bar.from_s, bar.to_s) == (1, 14)
