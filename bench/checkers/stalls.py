@@ -132,6 +132,6 @@ def _was_tried(majority: Majority, unserved: Sequence[Operation], evidence: Evid
 
 def _remedy(slow: Sequence[Period], evidence: Evidence) -> str:
     if slow:  # No deadline applies, however long the fault lasts.
-        return "wait for a response during the fault, as with cluster.wait_for_writes()"
+        return "wait for a response during the fault, as with cluster.wait_for_writes() while clients run"
     proof_s = math.ceil(liveness.PROOF_DEADLINES * evidence.settings.deadline_s)
     return f"keep the fault and the requests going for {proof_s} s, or call cluster.wait_for_writes() during it"
