@@ -176,8 +176,13 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         return {ignored: count(seeds) for ignored, seeds in covered.items()}
 
     def describe_ignored(self) -> list[str]:
-        counts = self.ignored_cases()
-        return [f"ignored, in {counted(cases, 'case')}: {signature}" for signature, cases in counts.items()]
+        """Return a line for each ignored signature, with the others that it has covered: they may be other bugs."""
+        lines = []
+        for ignored, cases in self.ignored_cases().items():
+            others = [name for name in self.failing_seeds if name != ignored and is_covered(name, [ignored])]
+            including = f"; this includes {listed(others)}" if others else ""
+            lines.append(f"ignored, in {counted(cases, 'case')}: {ignored}{including}")
+        return lines
 
     # Updates
 

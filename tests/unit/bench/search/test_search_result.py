@@ -61,6 +61,15 @@ def test_ranges_behave_like_sets(first: set[int], second: set[int]) -> None:
     assert count(ranges[0]) == len(first)
 
 
+def test_an_ignored_signature_names_the_others_that_it_has_covered(tmp_path: Path) -> None:
+    bench(tmp_path, f"{EXPLORE} --seeds 1 --ignore 'lost write after cut'")
+    (result,) = map(read, tmp_path.glob("searches/*/search.json"))
+    result.failing_seeds = {"lost write (faults: cut, kill)": ranges_of([1]), "lost write after kill": ranges_of([2])}
+    assert result.describe_ignored() == [
+        "ignored, in 1 case: lost write after cut; this includes lost write (faults: cut, kill)"
+    ]
+
+
 @pytest.mark.parametrize("options", ["", "--keep-going"])
 def test_interrupted_search_resumes(tmp_path: Path, options: str) -> None:
     def interrupt_at_second_seed(seed: int) -> CheckResult:
