@@ -20,6 +20,7 @@
  */
 export function drawTopology(element) {
   const CUT_LABELS = ["cut", "hold", "refuse"];
+  const STOPPED_KINDS = ["down", "exited"];
   const SLOW_LABEL = /^(\d.*(ms|K)|latency|bandwidth)$/;
   const LEGEND = { up: "up", severed: "cut", "one-way": "only this way", slow: "slow", impaired: "other" };
   const MAX_LABELLED_ENDPOINTS = 3; // With more, lines cross and labels would overlap. The tooltips have them.
@@ -83,6 +84,8 @@ export function drawTopology(element) {
     const gap = radius + 3;
     const length = Math.max(1, Math.hypot(end.x - start.x, end.y - start.y) - 2 * gap);
     const transform = `translate(${start.x} ${start.y}) rotate(${degrees}) translate(${gap})`;
+    const ends = state.nodes.filter(({ name }) => name === from || name === to);
+    link.classList.toggle("unused", ends.some(({ kind }) => STOPPED_KINDS.includes(kind)));
     set(hit, { transform, width: length });
     drawLine(set(line, { transform }), linkKind(forward, back), length, degrees);
     write(title, `${from} to ${to}: ${forward.join(" ") || "up"}\n${to} to ${from}: ${back.join(" ") || "up"}`);

@@ -157,6 +157,11 @@ def test_the_selected_moment_shows_which_links_were_cut(open_report: Opener) -> 
     assert page.find_elements(By.CSS_SELECTOR, "[data-from] .severed") == []
 
 
+def test_the_links_of_a_crashed_node_fade(open_report: Opener) -> None:
+    links = open_report(recorded_runs.crash).find_elements(By.CSS_SELECTOR, "[data-from] .up")
+    assert [link.value_of_css_property("opacity") for link in links] == ["1", "0.2", "0.2"]
+
+
 def test_report_of_forty_rounds_opens_on_the_one_that_failed(browser: Chrome, tmp_path: Path) -> None:
     def forty_rounds(cluster: Cluster) -> None:
         cluster.backend.pass_time(40)
