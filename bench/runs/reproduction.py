@@ -129,7 +129,8 @@ def with_rate(case: Case, runs: Sequence[Run]) -> Case:
     needs_precondition = _needs_precondition(executions, default=wanted.needs_precondition)
     if isinstance(case.body, Rounds) and failed:
         case = case.repeated(max(_failed_repetition(check_result, run, case.body) for run, check_result in failed))
-    if preconditions := [check_result.precondition for _, check_result in failed if check_result.precondition]:
+    seen = [*(check_result.precondition for _, check_result in failed), wanted.precondition]
+    if preconditions := [precondition for precondition in seen if precondition]:
         wanted = replace(wanted, precondition=_common_precondition(preconditions))
     return case.with_violation(
         replace(wanted, needs_precondition=needs_precondition, reproduced=len(failed), attempts=len(runs))

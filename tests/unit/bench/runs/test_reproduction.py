@@ -198,3 +198,11 @@ def test_a_fix_need_not_reach_a_state_that_the_failure_has_not_reached() -> None
     reproduction = Reproduction(smallest.shrunk_from(found))
     list(reproduction.run_attempts(lambda _: run(is_seen=False)))
     assert reproduction.outcome is ReplayOutcome.FIXED
+
+
+def test_a_fix_needs_only_the_faults_that_the_first_failure_and_its_replays_share() -> None:
+    first = replace(LOST, precondition=Precondition(faults=("kill", "cut"), requests="write"))
+    again = replace(LOST, precondition=Precondition(faults=("pause", "cut"), requests="write", during=("pause",)))
+    measured = with_rate(CASE.with_violation(stored_violation(first, Coverage())), [run(again)]).violation
+    assert measured is not None
+    assert measured.precondition == Precondition(faults=("cut",), requests="write")
