@@ -7,10 +7,11 @@ Most wrong reads return an old value, and the later reads of the key decide the 
 * *stale read*: the old value does not stay.
 * *lost write or stale read*: the key ends with the old value, but only on other nodes and before the recovery phase.
   This counts as a stale read if a fault kept the read's node behind, and the acknowledging node had no cause to lose
-  data.
+  data. Also: every node has the old value until the key is overwritten.
 """
 
 import math
+from collections.abc import Iterable
 from dataclasses import replace
 
 from bench.checkers.linearizability.calls import violation
@@ -58,7 +59,12 @@ def classify_wrong_read(
     # A recovery phase restarts stalled nodes. The reads before that say nothing about what they end with.
     stops_s = [stop.at_s for stop in evidence.records(Stopped) if stop.at_s < read.invoked_s]
     miss = _MissedWrite(check, history, read, overwrite, max([recovery_s, *stops_s]), replicas)
-    return miss.as_lost_write(evidence) or miss.as_diverged_replicas() or miss.as_stale_read()
+    return (
+        miss.as_lost_write(evidence)
+        or miss.as_diverged_replicas()
+        or miss.as_overwritten_loss()
+        or miss.as_stale_read()
+    )
 
 
 class _WrongRead:
@@ -205,7 +211,7 @@ class _MissedWrite:
             return None
         else:
             anomaly = Anomaly.LOST_OR_STALE
-        reason = f"{self._contradiction()} at {self._read.completed_s:.4f}"
+        reason = f"{self._contradiction(self._outdated_nodes)} at {self._read.completed_s:.4f}"
         if len(self._later) > 1:
             reason += " and later"
         confirmation = self._last_confirmation()
@@ -217,7 +223,8 @@ class _MissedWrite:
         write = self._missed.write
         if not self._current_nodes or self._read.node not in self._outdated_nodes or self._may_be_late():
             return None
-        reason = f"{self._contradiction()} even in its last read, unlike {listed(self._current_nodes)}"
+        reason = self._contradiction(self._outdated_nodes)
+        reason += f" even in its last read, unlike {listed(self._current_nodes)}"
         confirmation = self._last_confirmation()
         cited = (
             [write, confirmation, self._read]
@@ -225,6 +232,17 @@ class _MissedWrite:
             else [write, self._read]
         )
         return violation(self._check, reason, *cited).named(Anomaly.DIVERGED_REPLICAS)
+
+    def as_overwritten_loss(self) -> CheckResult | None:
+        """Return a violation if all nodes, even the write's own, read the outdated value until it was overwritten."""
+        write = self._missed.write
+        readers = {later.node for later in self._later if later.value == self._read.value}
+        is_unanimous = len(readers) > 1 and readers >= {write.node, *self._last}
+        has_survived = any(read.value == self._missed.value for read in (*self._later, *self._final))
+        if has_survived or not (is_unanimous and self._current_nodes):
+            return None
+        reason = f"{self._contradiction(readers)} until the key was written again"
+        return violation(self._check, reason, write, self._read).named(Anomaly.LOST_OR_STALE)
 
     def as_stale_read(self) -> CheckResult:
         write = self._missed.write
@@ -268,13 +286,13 @@ class _MissedWrite:
         between = (read for read in reversed(self._history.reads) if since_s < read.completed_s < until_s)
         return next((read for read in between if read.value == self._missed.value), None)
 
-    def _contradiction(self) -> str:
+    def _contradiction(self, other_readers: Iterable[str]) -> str:
         """Return a sentence such as "k = 'b' was acknowledged by n1 at 1.0000, but n2 and n3 read 'a'"."""
         write, value, _, _ = self._missed
         key = self._history.key
         change = f"the deletion of {key}" if value is None else f"{key} = {shown_value(value)}"
         acknowledged = f"{change} was acknowledged by {write.node} at {write.completed_s:.4f}"
-        readers = sorted({self._read.node, *self._outdated_nodes})
+        readers = sorted({self._read.node, *other_readers})
         return f"{acknowledged}, but {listed(readers)} read {shown_value(self._read.value)}"
 
 

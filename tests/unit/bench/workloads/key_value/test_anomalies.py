@@ -43,6 +43,15 @@ HISTORIES = {
         done(3, Put("k", "second"), 7),
         at(4, Get("k", Freshness.LINEARIZABLE), Response(Outcome.OK, result="first", modify_index=7), node="n1"),
     ],
+    "lost write or stale read: k = 'new' was acknowledged by n1 at 30.1000, but n1 and n2 read 'old' until": [
+        OLD,
+        NEW,
+        linearizable_read(31, "old"),
+        linearizable_read(32, "old", node="n1"),
+        done(33, Put("k", "newest"), None),
+        linearizable_read(34, "newest"),
+        linearizable_read(35, "newest", node="n1"),
+    ],
     "replicas differ": [
         OLD,
         NEW,
