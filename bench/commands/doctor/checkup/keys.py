@@ -42,7 +42,7 @@ NOT_FLUSHED = "the store does not flush each write before it acknowledges it; un
 NOT_RESTORED = "and a write of another key did not bring it back"
 NOT_APPLIED = (
     "the store kept the write, but serves reads before it has applied its log; "
-    "in Raft, a new leader must first commit an entry of its own term, usually a no-op"
+    "in Raft, reads must wait until the new leader has applied an entry of its own term, usually a no-op"
 )
 WRONG_PARTS = {
     400: "path or body",
