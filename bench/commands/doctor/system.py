@@ -74,7 +74,8 @@ def print_checkup(system: SystemSpec, timeout_scale: float | None) -> bool:
     else:
         print_lines(out, "not measured: failovers and snapshots, which need a leader, partitions and writes")
         print_lines(out, SKIPPED_WITHOUT_DATA if system.definition.why_unsupported("workload") else SKIPPED)
-    print_lines(out, "the system config works; search for bugs with")
+    found = f", but the measuring run was {probe.verdict}" if probe and probe.verdict.is_violation else ""
+    print_lines(out, f"the system config works{found}; search for bugs with")
     print_lines(out, f"  {PROGRAM} explore --system {shlex.quote(_relative(str(system)))} --for {SEARCH_TIME}")
     if changes := config_changes(system):
         print_lines(out, f"next, if your system has this feature, {changes[0]}")
