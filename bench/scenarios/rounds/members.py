@@ -124,7 +124,7 @@ def replaced_member(cluster: Cluster, context: RoundContext, member: str) -> Non
     needs=lambda target: ["one_leader", "transfer", "cut"] if target == "cut_off" else ["one_leader", "transfer"],
     each={"target": ["healthy", "cut_off"]},
     sources=lambda target: "hashicorp/raft#493" if target == "cut_off" else "",
-    weight=2,
+    weight=6,  # Each takes a second or two. With less, the second variant would wait for all other families.
 )
 def leadership_transfer(cluster: Cluster, context: RoundContext, target: str) -> None:
     """Transfer the leadership under load, and read on the old leader.
