@@ -24,6 +24,8 @@ SIGNAL = signal.SIGUSR2
 """Not SIGALRM, which pytest-timeout uses."""
 PROBE_SIGNAL = signal.SIGURG
 """Shows whether the main thread can run handlers. A process ignores it by default."""
+PROBES = 4
+"""One is not enough: a signal that arrives just before Python resumes a wait does not interrupt that wait."""
 SIGNAL_INTERVAL_S = 1.0
 GRACE_S = 30.0
 """Time allowed for cleanup after the limit."""
@@ -94,8 +96,11 @@ def unblocking_on(signums: Collection[int], unblock: Callable[[], None], give_up
 
     def is_blocked() -> bool:
         handled_probes.clear()
-        signal.pthread_kill(threading.main_thread().ident or 0, PROBE_SIGNAL)
-        return not ended.wait(SIGNAL_INTERVAL_S) and not handled_probes
+        for _ in range(PROBES):
+            signal.pthread_kill(threading.main_thread().ident or 0, PROBE_SIGNAL)
+            if ended.wait(SIGNAL_INTERVAL_S / PROBES) or handled_probes:
+                return False
+        return True
 
     def watch() -> None:
         while (signum := os.read(reader, 1)[0]) != NO_SIGNAL:
