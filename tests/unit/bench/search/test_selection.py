@@ -95,7 +95,7 @@ def has_time(executed: list[str]) -> bool:
 @pytest.mark.parametrize("first_seed", [0, 100, 1234])
 def test_a_short_search_runs_every_family_that_applies(first_seed: int) -> None:
     space = space_of()
-    executed = {ROUNDS[name].family for case in searched(space, first_seed) for name in case}
+    executed = {ROUNDS[name].family for case in searched(space, first_seed, cases=8) for name in case}
     applicable = {known.family for known in ROUNDS.values() if known.weight and space.without.isdisjoint(known.needs)}
     assert executed == applicable - {"forgotten_connections"}  # etcd's system config lists it as unsupported.
 
