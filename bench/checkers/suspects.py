@@ -132,7 +132,7 @@ def _last_leader(evidence: Evidence, at_s: float) -> Status | None:
 
 
 def signature_of(result: CheckResult, evidence: Evidence, since_s: float, at_s: float) -> FailureSignature:
-    """Return the symptom and the faults that tell this violation from others. Faults count between these times."""
+    """Return the violation's signature: its symptom, and the kinds of faults from `since_s` to `at_s`."""
     if result.verdict is Verdict.CRASH:  # Its message says more than any fault.
         return FailureSignature(f"crash ({result.rule})" if result.rule else result.check)
     known = signature(result)

@@ -1,4 +1,4 @@
-"""Which failure signatures count as one finding."""
+"""The grouping of failure signatures into findings."""
 
 import pytest
 
