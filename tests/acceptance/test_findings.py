@@ -20,7 +20,12 @@ Record = Callable[[str, object], None]
 
 RESULTS = replayed_findings()
 FIXES = {name: bug.fixed for name, bug in THIRD_PARTY_BUGS.items() if bug.fixed and name in RESULTS}
-OTHER_RESULTS = {"zookeeper_autopurge": "CRASH"}
+OTHER_RESULTS = {
+    "galera_remerge": "CRASH",
+    "rabbitmq_folder_sync": "CRASH",
+    "zookeeper_2003": "CRASH",
+    "zookeeper_autopurge": "CRASH",
+}
 """The bugs that have a second symptom, which their page describes."""
 JAVA_PROGRAMS = {
     "jgroups": "findings/shared/JGroups*.java findings/jgroups_*/Reproduce.java",
