@@ -1,7 +1,8 @@
 """Each finding that findings/README.md marks as replayed still reproduces, with the command on its page.
 
-Many of the bugs are races. So a VALID attempt is repeated, as often as `replay --keep` would. The first other verdict
-must be the documented one. A fixed version gets one attempt.
+Many of the bugs are races, and another violation can end a run first. So attempts continue until the documented
+verdict, as often as `replay --keep` would, and the summary lists them all. An ERROR fails at once.
+A fixed version gets one attempt.
 """
 
 import json
@@ -20,12 +21,7 @@ Record = Callable[[str, object], None]
 
 RESULTS = replayed_findings()
 FIXES = {name: bug.fixed for name, bug in THIRD_PARTY_BUGS.items() if bug.fixed and name in RESULTS}
-OTHER_RESULTS = {
-    "galera_remerge": "CRASH",
-    "rabbitmq_folder_sync": "CRASH",
-    "zookeeper_2003": "CRASH",
-    "zookeeper_autopurge": "CRASH",
-}
+OTHER_RESULTS = {"galera_remerge": "CRASH", "zookeeper_autopurge": "CRASH"}
 """The bugs that have a second symptom, which their page describes."""
 JAVA_PROGRAMS = {
     "jgroups": "findings/shared/JGroups*.java findings/jgroups_*/Reproduce.java",
@@ -57,10 +53,11 @@ def test_a_bug_reproduces(name: str, tmp_path: Path, record_property: Record) ->
         command += f" --system {affected}"
 
     attempt = partial(verdict_of, command, checkout, RESULTS[name])
-    verdicts = list(retry(attempt, REPRODUCTION_ATTEMPTS, until=lambda found: found != "VALID"))
+    documented = (RESULTS[name], OTHER_RESULTS.get(name))
+    verdicts = list(retry(attempt, REPRODUCTION_ATTEMPTS, until=lambda found: found in (*documented, "ERROR")))
 
-    record_property("result", f"{verdicts[-1]} in attempt {len(verdicts)}")
-    assert verdicts[-1] in (RESULTS[name], OTHER_RESULTS.get(name))
+    record_property("result", ", then ".join(verdicts))
+    assert verdicts[-1] in documented
 
 
 @pytest.mark.parametrize("name", sorted(FIXES))
