@@ -115,6 +115,7 @@ class Shrinker:
             with suppress(KeyboardInterrupt):
                 progress = self._reduce(found, limit_s / 2, is_quick=is_quick)
                 self._save_most_reliable(fallbacks(progress), deadline_s)
+                self._revert_if_not_reproduced(deadline_s)
         smallest = self._smallest
         if smallest.case.violation and smallest.run is not found.run:  # Its ID then stands for the smallest case.
             store.write_atomically(smallest.finished_run.folder / store.CASE, smallest.case.to_json())
@@ -178,6 +179,18 @@ class Shrinker:
         faults = best.wanted.signature.faults
         needs = f"; its faults: {listed(faults)}" if faults else ""
         print_lines(self._out, f"the smallest case {_describe_rate(best)}{needs}")
+
+    def _revert_if_not_reproduced(self, deadline_s: float) -> None:
+        """Save and measure the case from before shrinking, if the saved one has passed all of its replays."""
+        case = self._smallest.case
+        violation = case.violation
+        if not (case.original and has_several_rounds(case.original)):  # Otherwise `fallbacks` has covered it.
+            return
+        if violation and violation.attempts == RATE_ATTEMPTS and not violation.reproduced:
+            print_lines(self._out, "it failed only by chance; falling back to the case from before shrinking")
+            original = replace(self._found, case=case.original)
+            self._save(original)
+            self._save_most_reliable([original], deadline_s)
 
     def _measure(
         self, failed: CaseResult, deadline_s: float, *, may_give_up: bool

@@ -11,10 +11,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from bench.core.case import PlannedRound
+from bench.core.case import Case, PlannedRound
 from bench.report.brief import height
 from bench.runs import case_file
+from bench.runs.runner import Run
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
+from bench.search.case_runner import CaseRunner
 from tests.docs import PROGRESS
 from tests.round_cases import FAILING, case_of, write_rounds
 from tests.unit.bench.cases import rounds_of
@@ -153,6 +155,25 @@ def test_a_finding_is_shrunk_to_one_round_that_fails_again(tmp_path: Path, monke
     assert "--rounds rounds.py" in command
     assert bench(tmp_path, command).exit_code == 1
     assert bench(tmp_path, "runs").output.count("(shrunk)") == 1
+
+
+def test_a_round_that_failed_alone_only_by_chance_is_not_kept(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    whole = case_of("harmless", FAILING, seeded_bug="ack_on_append")
+    record = CaseRunner.record
+    lucky = iter([True])
+
+    def fail_once_if_smaller(runner: CaseRunner, case: Case) -> Run:
+        fails = case.body.entries == whole.body.entries or next(lucky, False)
+        return record(runner, case if fails else case_of("harmless"))
+
+    monkeypatch.setattr(CaseRunner, "record", fail_once_if_smaller)
+    (tmp_path / "whole.json").write_bytes(whole.to_json())
+    result = bench(tmp_path, "shrink whole.json --black-box --rounds rounds.py")
+    (saved,) = map(case_file.read, tmp_path.rglob("smallest.json"))
+    assert "shrunk to 1 round" in result.output
+    assert saved.body.entries == whole.body.entries
+    assert saved.violation is not None
+    assert saved.violation.reproduced
 
 
 def test_a_search_with_a_finding_leaves_time_to_measure_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
