@@ -25,6 +25,7 @@ FOUND_BY_UP = {"crash_on_step_down", "follower_reads"}
 CONFIG = "full.toml"
 PYTEST = "pytest test_finding.py --disable-plugin-autoload --tb=short"
 SHRINK_HINT = re.compile("before you change the code: (.*)")
+MAX_SHRINKS = 2
 
 
 @pytest.fixture
@@ -34,14 +35,15 @@ def checkout(tmp_path: Path) -> Checkout:
 
 
 def generate_test(checkout: Checkout, show: str) -> None:
-    """Run the `show` command that writes the test. If it asks for `shrink`, run that, and write the test again."""
+    """Run the `show` command that writes the test. While it asks for `shrink`, run that, and write the test again."""
     shown = checkout.run(show)
+    for _ in range(MAX_SHRINKS):
+        if hint := SHRINK_HINT.search(shown.stderr):
+            shrunk = checkout.run(hint[1])
+            shrunk.check_returncode()
+            *_, show = re.findall("as a test: (.*)", shrunk.stdout)
+            shown = checkout.run(show)
     shown.check_returncode()
-    if hint := SHRINK_HINT.search(shown.stderr):
-        shrunk = checkout.run(hint[1])
-        shrunk.check_returncode()
-        *_, show = re.findall("as a test: (.*)", shrunk.stdout)
-        checkout.run(show).check_returncode()
 
 
 def check_test(checkout: Checkout, seconds: float, record_property: Record) -> None:
