@@ -127,7 +127,8 @@ def with_rate(case: Case, runs: Sequence[Run]) -> Case:
     failed = [(run, check_result) for run in runs if (check_result := find_in(run.results, wanted))]
     executions = [result for run, _ in failed for result in _executions(run.coverage, wanted.round)]
     needs_precondition = _needs_precondition(executions, default=wanted.needs_precondition)
-    if isinstance(case.body, Rounds) and failed:
+    # If any replay passed, an early failure was luck, and fewer repetitions would fail less often than measured.
+    if isinstance(case.body, Rounds) and failed and len(failed) == len(runs):
         case = case.repeated(max(_failed_repetition(check_result, run, case.body) for run, check_result in failed))
     seen = [*(check_result.precondition for _, check_result in failed), wanted.precondition]
     if preconditions := [precondition for precondition in seen if precondition]:

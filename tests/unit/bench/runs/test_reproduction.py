@@ -169,14 +169,16 @@ def test_a_proof_that_is_ignored_hides_no_other() -> None:
     assert distinct_violations(results, ["stale read on a connected node"]) == results
 
 
-def test_a_case_keeps_its_rate_and_only_the_repetitions_that_it_needs() -> None:
+@pytest.mark.parametrize(("passed", "repeat"), [(0, 2), (1, 6)])
+def test_a_case_keeps_its_rate_and_loses_repetitions_only_if_every_replay_failed(passed: int, repeat: int) -> None:
     case = Case(body=Rounds(rounds=(PlannedRound("r"),), repeat=6), violation=KEPT)
-    measured = with_rate(case, [run(STUCK, passes=3), run(replace(STUCK, at_s=1.5), passes=3), run(passes=6)])
+    failed = [run(STUCK, passes=3), run(replace(STUCK, at_s=1.5), passes=3)]
+    measured = with_rate(case, failed + [run(passes=6)] * passed)
     stored = Case.from_json(measured.to_json())
     assert stored.violation is not None
-    assert stored.body == case.body.repeated(2)
+    assert stored.body == case.body.repeated(repeat)
     assert stored.violation.reproduced == 2
-    assert stored.violation.attempts == 3
+    assert stored.violation.attempts == 2 + passed
 
 
 @pytest.mark.parametrize(("times", "needed"), [(1, None), (9, 2)])
