@@ -22,7 +22,7 @@ from bench.core.verdict import Verdict
 from bench.runs.checking import OUTCOME
 from bench.runs.outcomes import FAILED_WAIT, STOPPED
 from bench.scenarios.steps.calls import RETRIED
-from bench.scenarios.steps.from_rounds import candidate_steps
+from bench.scenarios.steps.from_rounds import candidate_steps, steps_without_load
 from bench.search.case_result import CaseResult
 from faults.kinds import Cut, FailedFsync, Fault, FullDisk, Pause, Stop
 
@@ -167,6 +167,8 @@ def _candidates(failed: CaseResult) -> Iterator[Case]:
     case = failed.case.with_violation(None)
     body = case.body
     if isinstance(body, Steps):
+        if any(isinstance(step, steps.StartClients) for step in body.steps):
+            yield from _without_load(failed, case)
         yield replace(case, settings=_default_settings(case.settings))
         cause = failed.wanted.signature.faults[:1]
         reduced = sorted(_fewer_steps(body.steps, failed.result.verdict), key=lambda fewer: not _injects(fewer, cause))
@@ -241,6 +243,13 @@ def _lighter_round(failed: CaseResult, case: Case, body: Rounds) -> Iterator[Cas
 
 
 # Steps
+
+
+def _without_load(failed: CaseResult, case: Case) -> Iterator[Case]:
+    """Yield cases with single requests in place of the background clients, first without any fixed wait."""
+    found = steps_without_load(failed.result, failed.finished_run.stored.evidence(), case)
+    without_waits = tuple(step for step in found if not isinstance(step, steps.Wait))
+    yield from (case.with_body(steps=fewer) for fewer in (without_waits, found) if fewer)
 
 
 def _injects(all_steps: Sequence[Step], kinds: Sequence[str]) -> bool:

@@ -1,4 +1,4 @@
-"""Candidate steps that reproduce a violation found by rounds, derived from the timeline and the history. No I/O.
+"""Candidate steps that reproduce a violation found under load, derived from the timeline and the history. No I/O.
 
 The faults, the admin requests and the requests that prove the violation are treated as interactive commands, so
 `derivation` adds the waits and node aliases. A candidate must be run to confirm that it reproduces the violation.
@@ -83,6 +83,20 @@ def candidate_steps(result: CheckResult, evidence: Evidence, case: Case) -> Iter
             yield (*_timed_steps([load, *faults], stalled_s, evidence, case), steps.AwaitDeadline())
         else:
             yield _steps([load, *faults], until_s, evidence, case)
+
+
+def steps_without_load(result: CheckResult, evidence: Evidence, case: Case) -> tuple[Step, ...]:
+    """Return an interactive run's faults with only the requests that prove its violation, or () if there are none.
+
+    Background clients may send those requests at the right moment only rarely.
+    """
+    if result.at_s is None or result.anomaly not in PROVEN_BY_TWO_REQUESTS or not any(evidence.records(UserCommand)):
+        return ()
+    faults = [*_fault_commands(evidence), *_admin_commands(evidence)]
+    earlier = [record for record in faults if record.since_s <= result.at_s]
+    requests = _request_commands(cited_operations(result, evidence))
+    timeline = tuple(record for record in evidence.timeline if not isinstance(record, UserCommand))
+    return _steps([*earlier, *requests], result.at_s, replace(evidence, timeline=timeline), case)
 
 
 def _fault_commands(evidence: Evidence) -> Iterator[UserCommand]:

@@ -3,11 +3,12 @@
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Response, Transfer
-from bench.core.timeline import FaultArmed, Killed, Record, RoundEnded, Started, Status, Triggered
+from bench.core.steps import StartClients
+from bench.core.timeline import FaultArmed, Killed, Record, RoundEnded, Started, Status, Triggered, UserCommand
 from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.core.violation import FailureSignature
 from bench.scenarios.steps.codegen import write_steps
-from bench.scenarios.steps.from_rounds import candidate_steps
+from bench.scenarios.steps.from_rounds import candidate_steps, steps_without_load
 from bench.workloads.key_value.requests import Cas, Freshness, Get, Put
 from faults.kinds import Cut, Kill, Pause, PowerLoss, SlowDisk, Trigger
 from tests.unit.bench.records import NODES, active, in_order
@@ -34,6 +35,26 @@ def test_a_stale_read_has_the_faults_of_its_round_and_its_two_requests() -> None
     new_leader = Status(12.3, "n2", 12.3, "Leader", 2)
     with_requests, *_ = bodies(result, *active(Cut(sources=("n1",)), 10, 20), new_leader)
     assert with_requests == [
+        "old_leader = cluster.wait_for_leader()",
+        "cluster.network.isolate(old_leader)",
+        "cluster.wait_for_leader(other_than=old_leader)",
+        'cluster.put("x", "1")',
+        'cluster.client(old_leader).get("x", consistent=True)',
+    ]
+
+
+def test_a_stale_read_of_an_interactive_run_needs_neither_its_clients_nor_later_faults() -> None:
+    result = CheckResult("check", Verdict.INVALID, "", 12.2).citing(WRITE, READ).named(Anomaly.STALE_READ)
+    timeline = in_order(
+        *(Started(0, node) for node in NODES),
+        Status(1, "n1", 1, "Leader", 1),
+        UserCommand(2, 2, (StartClients("register", 3, 10),)),
+        *active(Cut(sources=("n1",)), 10, 20),
+        Status(12.3, "n2", 12.3, "Leader", 2),
+        *active(Pause("n3"), 21, 22),
+    )
+    found = steps_without_load(result, Evidence((WRITE, READ), {}, timeline), CASE)
+    assert write_steps(found, 3) == [
         "old_leader = cluster.wait_for_leader()",
         "cluster.network.isolate(old_leader)",
         "cluster.wait_for_leader(other_than=old_leader)",
