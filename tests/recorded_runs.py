@@ -66,7 +66,7 @@ def lost_write(runs: Path, operations: int = 400) -> StoredRun:
     ]
     load = list(_load(operations, 120, nodes))
     log = [LogLine(op.node, op.completed_s, f"applied {op.request.describe()}") for op in load]
-    return _store(runs, 5, timeline, [*load, write, read], log, result.named(Anomaly.LOST_WRITE).citing(write, read))
+    return store_run(runs, 5, timeline, [*load, write, read], log, result.named(Anomaly.LOST_WRITE).citing(write, read))
 
 
 def crash(runs: Path) -> StoredRun:
@@ -81,7 +81,7 @@ def crash(runs: Path) -> StoredRun:
         ScenarioEnded(12),
     ]
     log = [LogLine("n3", 8.3, "wal: appending entry 212"), LogLine("n3", 8.39, panic)]
-    return _store(runs, 3, timeline, _load(400, 12, ("n1",)), log)
+    return store_run(runs, 3, timeline, _load(400, 12, ("n1",)), log)
 
 
 def application(runs: Path) -> StoredRun:
@@ -101,7 +101,7 @@ def application(runs: Path) -> StoredRun:
     ]
     reason = "test_lock.py:25 alice overwrote bob's report without the lock"
     result = CheckResult("outcome", Verdict.FAILED, reason, 7.6, details=("assert 'alice' == 'bob'",))
-    return _store(runs, 3, timeline, (), log, result)
+    return store_run(runs, 3, timeline, (), log, result)
 
 
 def nine_nodes(runs: Path) -> StoredRun:
@@ -115,7 +115,7 @@ def nine_nodes(runs: Path) -> StoredRun:
     timeline += active(Cut(sources=nodes[:5], targets=nodes[5:]), 30, 36)
     timeline += _election(31.5, 4, "n3", nodes[:5])
     timeline += _election(33, 4, "n8", nodes[5:])
-    return _store(runs, 9, [*timeline, ScenarioEnded(38)], _load(400, 38, nodes), ())
+    return store_run(runs, 9, [*timeline, ScenarioEnded(38)], _load(400, 38, nodes), ())
 
 
 def _simulate(bug: str, runs: Path) -> StoredRun:
@@ -150,7 +150,7 @@ def _load(count: int, length_s: float, nodes: Sequence[str]) -> Iterator[Operati
         yield Operation(number % CLIENTS, nodes[number % len(nodes)], Put(f"k{number}", "v"), OK, at_s, at_s + 0.01)
 
 
-def _store(
+def store_run(
     runs: Path,
     size: int,
     records: Iterable[Record],

@@ -150,11 +150,11 @@ def _was_overloaded(failed: CaseResult) -> bool:
 
 
 def size(case: Case) -> tuple[float, ...]:
-    """Return a sort key for the case's size. A case of steps is always smaller than a case of rounds."""
+    """Return a sort key for the case's size: first steps alone, then steps with background clients, then rounds."""
     body = case.body
     if isinstance(body, Steps):
         waits_s = sum(step.seconds for step in body.steps if isinstance(step, steps.Wait))
-        return (0, len(body.steps), case.settings != _default_settings(case.settings), waits_s)
+        return (0, _has_load(body), len(body.steps), case.settings != _default_settings(case.settings), waits_s)
     assert isinstance(body, Rounds)
     has_faults = body.rounds != LOAD_ALONE
     modifiers = sum(bool(planned.modifier) for planned in body.rounds)
@@ -167,7 +167,7 @@ def _candidates(failed: CaseResult) -> Iterator[Case]:
     case = failed.case.with_violation(None)
     body = case.body
     if isinstance(body, Steps):
-        if any(isinstance(step, steps.StartClients) for step in body.steps):
+        if _has_load(body):
             yield from _without_load(failed, case)
         yield replace(case, settings=_default_settings(case.settings))
         cause = failed.wanted.signature.faults[:1]
@@ -243,6 +243,10 @@ def _lighter_round(failed: CaseResult, case: Case, body: Rounds) -> Iterator[Cas
 
 
 # Steps
+
+
+def _has_load(body: Steps) -> bool:
+    return any(isinstance(step, steps.StartClients) for step in body.steps)
 
 
 def _without_load(failed: CaseResult, case: Case) -> Iterator[Case]:

@@ -12,8 +12,9 @@ import pytest
 from bench.core import steps
 from bench.core.case import Case, LoadSize, PlannedRound, Rounds
 from bench.core.coverage import Coverage
+from bench.core.operations import Operation
 from bench.core.steps import Steps
-from bench.core.timeline import RoundEnded
+from bench.core.timeline import RoundEnded, UserCommand
 from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.core.violation import FailureSignature
 from bench.runs.runner import Run
@@ -21,8 +22,11 @@ from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
 from bench.search.pool import WorkerPool
 from bench.search.shrink import ShrinkProgress, fallbacks, shrink_case
+from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.kinds import FullDisk, Kill, Pause
+from tests.recorded_runs import OK, store_run
 from tests.unit.bench.cases import rounds_of
+from tests.unit.bench.records import active
 from tests.unit.bench.searches import this_process
 
 PLANNED = tuple(map(PlannedRound, "abcdef"))
@@ -35,7 +39,7 @@ Fails = Callable[[Case], bool]
 Shrink = Callable[[Case, Fails], ShrinkProgress]
 
 
-def scripted(fails: Fails, folder: Path) -> CaseRunner:
+def scripted(fails: Fails, folder: Path, lost_write: CheckResult = LOST_WRITE) -> CaseRunner:
     """Return a runner with a lost write that shows only in the recovery phase, and a crash in every run."""
 
     class Scripted(CaseRunner):
@@ -49,7 +53,7 @@ def scripted(fails: Fails, folder: Path) -> CaseRunner:
                 for number, planned in enumerate(case.body.entries)
                 if isinstance(planned, PlannedRound)
             )
-            results = (OTHER_BUG, LOST_WRITE) if fails(case) else (OTHER_BUG,)
+            results = (OTHER_BUG, lost_write) if fails(case) else (OTHER_BUG,)
             return Run(folder, results, 0, None, coverage=Coverage(rounds=executed))
 
     return Scripted()
@@ -155,6 +159,19 @@ def test_a_restart_stays_if_it_ends_a_pause_before_a_wait(shrink: Shrink) -> Non
     found = (pause, steps.Inject(Kill("n1")), *rest)
     smallest = shrink(Case(body=Steps(steps=found)), lambda case: pause in case.body.entries)
     assert smallest.case.body.entries == (pause, *rest)
+
+
+def test_single_requests_replace_the_clients_even_if_that_takes_more_steps(tmp_path: Path) -> None:
+    clients = steps.StartClients("register", 3, 10)
+    pause = Pause("n1")
+    write = Operation(0, "n2", Put("x", "1"), OK, 12.0, 12.1)
+    read = Operation(1, "n3", Get("x", Freshness.LINEARIZABLE), OK, 12.15, 12.2)
+    result = replace(LOST_WRITE, at_s=12.2).citing(write, read).named(Anomaly.LOST_WRITE)
+    stored = store_run(tmp_path, 3, [UserCommand(2, 2, (clients,)), *active(pause, 10, 20)], [write, read], [])
+    case = Case(body=Steps(steps=(clients, steps.Inject(pause))))
+    runner = scripted(lambda case: len(case.body.entries) > 1, stored.folder, result)
+    *_, smallest = shrink_case(CaseResult(case, result, run=runner.record(case)), runner.run_all)
+    assert clients not in smallest.case.body.entries
 
 
 def test_the_first_attempt_is_the_failing_round_alone(tmp_path: Path) -> None:
