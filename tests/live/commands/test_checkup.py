@@ -341,8 +341,9 @@ def test_errors_after_the_restart_are_not_blamed_on_persistence(project: Project
 
 
 @pytest.mark.long
-def test_a_config_without_requests_does_not_pass(project: Project) -> None:
-    (project.folder / "mydb.toml").write_text('command = "{python} quorumdb.py {client.port} {data}"')
+def test_a_config_with_peers_but_without_requests_does_not_pass(project: Project) -> None:
+    command = 'command = "{python} quorumdb.py {http.port} {data} {peers...}"'
+    (project.folder / "mydb.toml").write_text(command + '\nports = { http = "clients and peers" }')
     assert "add [put]" in project.run("bench doctor --system mydb.toml", status=1)
 
 
