@@ -424,10 +424,11 @@ def flapping(backend: NetworkBackend) -> Iterator[str]:
     with ThreadPoolExecutor(1) as client:
         for _ in range(20):
             pings = client.submit(backend.a.ping, *backend.addresses["b"], 5, 0.15)
-            backend.cut()
+            backend.cut()  # On a busy machine, all five can finish before this takes effect.
+            late_ping = client.submit(backend.a.ping, *backend.addresses["b"], 1, 0.15)
             time.sleep(0.2)
             backend.heal()
-            results.update(pings.result())
+            results.update(pings.result(), late_ping.result())
     yield " and ".join(sorted(results))
 
 
