@@ -213,6 +213,8 @@ class ClusterRun:
         reporting.attach_waivers(item, waivers - self._reported_waivers)
         self._reported_waivers |= waivers
         report(item, run, session.evidence_so_far, may_fail=error is None or outcome.verdict is Verdict.SKIPPED)
+        if outcome.verdict is Verdict.SKIPPED and not isinstance(error, pytest.skip.Exception):
+            raise UnsupportedError(outcome.reason)
         if error is None and self._skips_inconclusive(item) and run.verdict is Verdict.UNKNOWN:
             raise UnsupportedError(f"inconclusive: {run.decisive.check}: {run.decisive.reason}")
 

@@ -382,6 +382,8 @@ class Session:
     def end_test(self, error: BaseException | None = None) -> CheckResult:
         """Record and return the outcome of a test run elsewhere, as by pytest. `error` is its exception, if any."""
         self._is_recovery_due = True
+        if thread_error := self._backend.take_thread_error():  # The test's assertions lack that thread's requests.
+            error = self._backend.state.violation or thread_error
         if error is not None:
             return self._add_error(error, Phase.TEST)
         with self._phase(Phase.TEST):

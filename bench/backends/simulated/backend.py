@@ -96,11 +96,10 @@ class SimulatedBackend(Backend):
             self._has_refused_thread = True
             raise UnsupportedError(ONE_THREAD)
 
-    def check_clients(self) -> None:
-        super().check_clients()
-        if self._has_refused_thread:  # That thread may have lost the error.
-            self._has_refused_thread = False
-            raise UnsupportedError(ONE_THREAD)
+    def take_thread_error(self) -> UnsupportedError | None:
+        error = UnsupportedError(ONE_THREAD) if self._has_refused_thread else None
+        self._has_refused_thread = False
+        return error
 
     # Inspection
 

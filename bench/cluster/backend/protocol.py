@@ -395,8 +395,14 @@ class Backend(Mechanisms, abc.ABC):
             group.acknowledged()
         for application in self.processes.applications.values():
             application.check()
+        if error := self.take_thread_error():
+            raise error
 
     # Optional methods
+
+    def take_thread_error(self) -> UnsupportedError | None:
+        """Return and clear the error with which the backend refused another thread, which may have lost it."""
+        return None
 
     def watching(self, watch: Watch, needs: Collection[str]) -> AbstractContextManager[None]:
         """During the block, call `watch.fire` in another thread at the first matching file syscall or log line.

@@ -18,6 +18,7 @@ from tests.unit.bench.pytest_plugin.sessions import run
         ("cluster(needs=['cas'])", "pass", "passed", ""),
         ("cluster(needs=['prometheus'])", "pass", "skipped", "needs wall-clock time"),
         ("cluster()", "cluster.begin(ClockJump('n1', 60))", "skipped", "no wall clock"),
+        ("cluster()", "cluster.network.isolate('n1', port='peer')", "skipped", "no ports"),
         ("cluster(system='etcd')", "pass", "skipped", "only the bundled node"),
         ("cluster(skip_inconclusive=True)", "cluster.put('a', '1')", "passed", ""),
         (
@@ -46,6 +47,22 @@ def test_outcomes(pytester: pytest.Pytester, marker: str, body: str, outcome: st
     result = run(pytester, f"@pytest.mark.{marker}\ndef test_it(cluster, cluster_factory): {body}")
     result.assert_outcomes(**{outcome: 1})
     result.stdout.fnmatch_lines([f"*{text}*"])
+
+
+def test_a_second_thread_skips_a_simulated_test_unless_a_check_fails(pytester: pytest.Pytester) -> None:
+    tests = """
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+def put_in_thread(cluster):
+    with ThreadPoolExecutor() as pool: pool.submit(cluster.put, "x", "1")
+def test_raised(cluster): asyncio.run(asyncio.to_thread(cluster.put, "x", "1"))
+def test_lost(cluster): put_in_thread(cluster)
+def test_asserted(cluster): put_in_thread(cluster); assert cluster.read_newest("x") == "1"
+def test_violated(cluster): cluster.put("bad", "1"); put_in_thread(cluster)
+"""
+    result = run(pytester, tests)
+    result.assert_outcomes(skipped=3, failed=1)
+    result.stdout.fnmatch_lines(["INVALID no_bad_key*"])
 
 
 @pytest.mark.parametrize("verdict", ["INVALID", "CRASH", "OUTAGE", "FAILED", "ERROR"])
