@@ -268,11 +268,13 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
 
     A failure at teardown would show as "1 passed, 1 error". Earlier hooks lack the result of a unittest method.
     """
+    error = call.excinfo.value if call.excinfo else None
     if IS_RUNNING in item.stash:  # The report is a subtest's.
+        for run in _runs_of(item):
+            run.after_subtest(error)
         return
     if "_raft_bench" in _fixtures_of(item):
         item.keywords["cluster"] = True  # The report carries this to `_print_skip_reasons`, also under xdist.
-    error = call.excinfo.value if call.excinfo else None
     test_has_ended = call.when == "call" or (call.when == "setup" and error)
     if not test_has_ended:
         return

@@ -125,6 +125,7 @@ class ClusterRun:
         self._reported = set[object]()
         """The `_identity` of each failure and warning so far, which the stop must not repeat."""
         self._reported_waivers = Counter[str]()
+        self._subtest_error: BaseException | None = None
         self._exits = contextlib.ExitStack()
         self.item_in_teardown: pytest.Item | None = None
         """The test that gets any new result of the stop. None if pytest is interrupted before a test is checked."""
@@ -183,12 +184,18 @@ class ClusterRun:
     def before_test(self, item: pytest.Item) -> None:
         """Skip the test if the cluster lacks a capability that its marker needs."""
         self.item_in_teardown = None
+        self._subtest_error = None
         self._session.watch()
         with as_test_outcome():
             for marker in item.iter_markers("cluster"):
                 needs = convert(marker.kwargs.get("needs", ()), Sequence[str], "needs", MARKER)
                 check_needs(item.name, needs)
                 self.cluster.backend.state.require(*needs)
+
+    def after_subtest(self, error: BaseException | None) -> None:
+        """Keep the error of the first failed subtest, which becomes the outcome of a test that raises none itself."""
+        if self._subtest_error is None and not isinstance(error, pytest.skip.Exception | pytest.xfail.Exception):
+            self._subtest_error = error
 
     @existing_folder()
     def after_test(self, item: pytest.Item, error: BaseException | None) -> None:
@@ -201,7 +208,7 @@ class ClusterRun:
 
     def _conclude(self, item: pytest.Item, error: BaseException | None) -> None:
         session = self._session
-        outcome = session.end_test(error)
+        outcome = session.end_test(error or self._subtest_error)
         run = session.check_test()
         if error is None and run.verdict.is_failure:
             session.mark_end()

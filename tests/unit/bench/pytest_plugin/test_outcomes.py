@@ -65,6 +65,27 @@ def test_violated(cluster): cluster.put("bad", "1"); put_in_thread(cluster)
     result.stdout.fnmatch_lines(["INVALID no_bad_key*"])
 
 
+def test_only_a_failed_subtest_fails_the_run(pytester: pytest.Pytester) -> None:
+    tests = """
+def test_fails(cluster, subtests):
+    with subtests.test(): assert cluster.read_newest("x") == "1"
+    with subtests.test(): pass
+def test_passes(cluster, subtests):
+    with subtests.test(): pytest.skip()
+    with subtests.test(): pytest.xfail()
+    with subtests.test(): raise unittest.SkipTest("not today")
+@pytest.mark.usefixtures("cluster")
+class TestIt(unittest.TestCase):
+    def test_fails(self):
+        with self.subTest(): assert self.cluster.read_newest("x") == "1"
+    def test_passes(self):
+        with self.subTest(): self.skipTest("not today")
+"""
+    result = run(pytester, tests)
+    assert result.parseoutcomes()["passed"] == 2
+    result.stdout.fnmatch_lines(["FAILED outcome: *", "report: *"] * 2)
+
+
 @pytest.mark.parametrize("verdict", ["INVALID", "CRASH", "OUTAGE", "FAILED", "ERROR"])
 def test_each_failing_verdict_fails_the_test_and_keeps_its_run(pytester: pytest.Pytester, verdict: str) -> None:
     tests = f"""
