@@ -199,7 +199,7 @@ class Shrinker:
 
         With `may_give_up`, stops once passes lead by `HOPELESS_LEAD`. Raises TimeUpError after `deadline_s`.
         """
-        wanted = failed.wanted
+        wanted = failed.case.violation or failed.wanted  # After a revert, the run may be that of a smaller case.
         case = failed.case.with_violation(wanted)
         runs = []
         reproduced = 0

@@ -12,6 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 from bench.core.case import Case, PlannedRound
+from bench.core.violation import FailureSignature, StoredViolation
 from bench.report.brief import height
 from bench.runs import case_file
 from bench.runs.runner import Run
@@ -174,6 +175,23 @@ def test_a_round_that_failed_alone_only_by_chance_is_not_kept(tmp_path: Path, mo
     assert saved.body.entries == whole.body.entries
     assert saved.violation is not None
     assert saved.violation.reproduced
+
+
+def test_a_second_shrink_restores_the_whole_case_with_its_own_violation(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    violation = StoredViolation(verdict="INVALID", signature=FailureSignature("lost write"), reason="as found")
+    whole = case_of("harmless", FAILING, seeded_bug="ack_on_append").with_violation(violation)
+    small = case_of(FAILING, seeded_bug="ack_on_append").shrunk_from(whole)
+    record = CaseRunner.record
+    failing = iter([small])
+    monkeypatch.setattr(CaseRunner, "record", lambda runner, _: record(runner, next(failing, case_of("harmless"))))
+    (tmp_path / "small.json").write_bytes(small.to_json())
+    bench(tmp_path, "shrink small.json --black-box --rounds rounds.py")
+    (saved,) = map(case_file.read, tmp_path.rglob("smallest.json"))
+    assert saved.body.entries == whole.body.entries
+    assert saved.violation is not None
+    assert saved.violation.reason == "as found"
 
 
 def test_a_search_with_a_finding_leaves_time_to_measure_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
