@@ -5,6 +5,7 @@ import pytest
 from bench.api import Delay, Evidence, Settings, WaitTimeoutError
 from bench.backends.simulated.backend import SimulatedCluster
 from bench.checkers import liveness, majorities, notes, stalls
+from bench.control.command_log import record_last_state
 from bench.core.analysis import backoff
 from bench.core.case import UP_DEADLINE_S
 from bench.core.expected import Expected
@@ -12,6 +13,7 @@ from bench.report.terminal import service_warnings
 from bench.runs.specs import LIMIT_S
 from bench.scenarios import test_extended
 from bench.systems.spec import SystemSpec
+from bench.workloads.key_value.requests import Get
 from faults.links import Link
 from faults.processes.managed import STOP_DEADLINE_S
 from tests.docs import PAGES
@@ -83,6 +85,17 @@ def test_an_interactive_run_warns_of_each_node_that_does_not_serve() -> None:
     assert "the last put on n1 failed" in failing
     assert "n2 is down" in down
     assert "n3 is not responding" in silent
+
+
+@pytest.mark.parametrize(("has_failure", "nodes"), [(False, []), (True, ["n1", "n2", "n3"])])
+def test_down_sends_each_node_one_read_if_a_request_has_failed(has_failure: bool, nodes: list[str]) -> None:
+    with SimulatedCluster(plan(3)) as cluster:
+        leader = cluster.wait_for_leader()
+        if has_failure:
+            cluster.network.isolate(leader)
+        cluster.client(leader).put("price", "10")
+        record_last_state(cluster)
+        assert [op.node for op in cluster.backend.history if isinstance(op.request, Get)] == nodes
 
 
 def test_an_argument_of_the_wrong_type_is_an_error(pytester: pytest.Pytester) -> None:

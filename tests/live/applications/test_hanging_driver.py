@@ -42,6 +42,15 @@ def test_it(cluster):
     threading.Timer(2, os.kill, [os.getpid(), signal.SIGINT]).start()
     hang(cluster)
 """
+EVENT_LOOP = """
+import asyncio
+
+def test_it(cluster):
+    async def main():
+        asyncio.get_running_loop().add_signal_handler(signal.SIGINT, lambda: None)
+        hang(cluster)
+    asyncio.run(main())
+"""
 HOLDS_GIL = "bench.pytest_plugin.time_limits.EXIT_AFTER_S = 1\ndef test_it(cluster): hang(cluster, ctypes.PyDLL)"
 CASES = {
     "limit": (SHORT_LIMIT + HANGS + NEXT, "", "1 failed, 1 passed"),
@@ -49,6 +58,7 @@ CASES = {
     "teardown": (SHORT_LIMIT + "def test_it(pool): pass\ndef test_next(cluster): pass", "", "2 passed, 1 error"),
     "pytest-timeout": (HANGS + NEXT, "-p pytest_timeout --timeout=2 -o timeout_func_only=1", "1 failed, 1 passed"),
     "ctrl-c": (CTRL_C, "", "KeyboardInterrupt"),
+    "event-loop": (SHORT_LIMIT + EVENT_LOOP + NEXT, "", "1 failed, 1 passed"),
     "gil": (SHORT_LIMIT + HOLDS_GIL, "", "Timeout"),
 }
 

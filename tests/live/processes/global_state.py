@@ -21,6 +21,7 @@ from typing import Any
 import pytest
 
 PR_GET_CHILD_SUBREAPER = 37
+OPEN_FILES = 512
 LIBRARIES = (
     *("toxiproxy.api", "multiprocessing_logging", "requests.sessions", "threading", "time", "socket", "subprocess"),
     *(f"multiprocessing.{name}" for name in ("connection", "forkserver", "popen_forkserver", "spawn", "util")),
@@ -75,16 +76,17 @@ def global_state() -> dict[str, object]:
 
 
 assert "faults" not in sys.modules, "the state must be from before the bench's imports"
-resource.setrlimit(resource.RLIMIT_NOFILE, (512, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
+resource.setrlimit(resource.RLIMIT_NOFILE, (OPEN_FILES, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
 signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
 logging.basicConfig()
 BEFORE = global_state()
 
 
 @pytest.mark.cluster(nodes=1)
-def test_nodes_are_no_children_of_multiprocessing(cluster: Any) -> None:
+def test_a_cluster_raises_the_file_limit_and_adds_no_multiprocessing_children(cluster: Any) -> None:
     cluster.put("price", "10")
     assert multiprocessing.active_children() == []
+    assert resource.getrlimit(resource.RLIMIT_NOFILE)[0] > OPEN_FILES
 
 
 def test_the_state_is_as_before() -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import os
 import signal
 import socket
@@ -36,8 +37,9 @@ from faults.kinds import ClockDrift, FailedFsync, FullDisk, Kill, Pause
 from faults.links import peer_links
 from faults.network.toxiproxy import ToxiproxyError
 from faults.nodes import NodeState
-from faults.processes import syscall_probe
+from faults.processes import proc, syscall_probe
 from faults.processes.managed import launch
+from faults.syscalls.interceptor import SyscallInterceptor
 from tests.integration.node_checks import leadership_transfer_is_prompt
 from tests.live.clusters import unopened
 from tests.plans import plan
@@ -101,6 +103,18 @@ def test_without_the_interceptor_only_features_that_need_it_are_rejected(
         cluster.put("k", "kept")
         with pytest.raises(UnsupportedError, match="the kernel is too old"):
             cluster.begin(SlowDisk("n1", 10))
+
+
+@pytest.mark.usefixtures("interceptor")
+@pytest.mark.parametrize(("scope", "reason"), [(b"1", "a container may forbid"), (b"2", "ptrace_scope is 2")])
+def test_a_failed_probe_names_a_ptrace_scope_above_1(
+    scope: bytes, reason: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    read = proc.read
+    monkeypatch.setattr(proc, "read", lambda name: scope if name == "sys/kernel/yama/ptrace_scope" else read(name))
+    monkeypatch.setattr(syscall_probe, "SyscallInterceptor", lambda _: SyscallInterceptor({}))  # Redirects nothing.
+    uncached_probe = inspect.unwrap(syscall_probe.why_unavailable)
+    assert reason in uncached_probe()
 
 
 # Node faults

@@ -82,7 +82,9 @@ def test_unknown_term_is_not_a_decrease() -> None:
 
 
 def test_term_reset_to_zero_is_detected() -> None:
-    assert verdict(status(1, "n1", term=4), status(2, "n1", term=0)) is Verdict.INVALID
+    timeline = (status(1, "n1", term=4), status(2, "n1", term=0))
+    assert verdict(*timeline) is Verdict.INVALID
+    assert statuses_are_consistent(Evidence((), {}, timeline)).anomaly == "term went back"
 
 
 def test_term_0_is_unknown_unless_a_node_always_reports_its_term() -> None:

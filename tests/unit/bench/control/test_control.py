@@ -272,6 +272,22 @@ def test_a_command_may_take_longer_than_the_wait_for_a_sign_of_life(monkeypatch:
         server.stop()
 
 
+def test_status_opens_the_page_with_a_key_instead_of_the_token(monkeypatch: pytest.MonkeyPatch) -> None:
+    opened: list[str] = []
+    monkeypatch.setattr("webbrowser.open", opened.append)
+    server = ControlServer(control_app("token", {}))
+    monkeypatch.setattr(registry, "look_up", lambda _: registry.RegistryEntry(server.url, "token", 1, "folder"))
+    try:
+        result = CliRunner().invoke(cli, "status --open")
+    finally:
+        server.stop()
+    assert result.output == f"{server.url}/#token\n"
+    (page,) = opened
+    url, key = page.split("/#")
+    assert url == server.url
+    assert key not in ("", "token")
+
+
 def test_a_frozen_bench_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     with socket.create_server(("127.0.0.1", 0)) as frozen:
         url = f"http://127.0.0.1:{frozen.getsockname()[1]}"

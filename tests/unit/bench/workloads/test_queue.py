@@ -79,6 +79,7 @@ def test_an_acknowledged_message_must_be_dequeued(history: list[Operation], verd
 def test_a_dequeued_message_must_have_been_enqueued(enqueue: Operation, verdict: str, text: str) -> None:
     result = no_message_is_unexpected(as_evidence([enqueue, got(2, "a")]))
     assert result.verdict == verdict, result.reason
+    assert result.anomaly == ("unexpected message" if verdict == "INVALID" else None)
     assert text in result.reason
 
 
@@ -98,6 +99,7 @@ def test_only_at_least_once_allows_duplicates(
     evidence = replace(as_evidence([sent(1, "a"), between, got(4, "a")]), guarantees=guarantees)
     result = no_message_is_duplicated(evidence)
     assert result.verdict == verdict, result.reason
+    assert result.anomaly == ("duplicate delivery" if verdict == "INVALID" else None)
     assert text in result.reason
 
 

@@ -23,6 +23,7 @@ from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness
 from bench.workloads.key_value.sessions import (
     batch_reads_are_atomic,
     reads_never_go_back,
+    stale_reads_were_written,
 )
 from faults.kinds import (
     ClockDrift,
@@ -112,6 +113,7 @@ BATCHES = [
 def test_partial_batch_is_detected(values: dict[str, str | None]) -> None:
     result = batch_reads_are_atomic(as_evidence([*BATCHES, read_all(3, values)]))
     assert result.verdict is Verdict.INVALID
+    assert result.anomaly == "fractured read"
 
 
 @pytest.mark.parametrize("values", [{"x": "a", "y": "a"}, {"x": "b", "y": "b"}, {"x": None, "y": None}])
@@ -247,7 +249,14 @@ def test_lease_read_proves_a_duplicate_only_with_bounded_drift() -> None:
 )
 def test_a_stale_read_must_not_show_a_cas_that_lost(rival: list[Operation], is_wrong: bool) -> None:
     history = [operation(1, Cas("k", "x", 0), LOST), read(2, "k", "x", "n2"), *rival]
-    assert (violation_in(as_evidence(history)) is not None) is is_wrong
+    result = violation_in(as_evidence(history))
+    assert (result is not None) is is_wrong
+    assert result is None or result.anomaly == "dirty read"
+
+
+def test_a_stale_read_must_not_show_a_later_write() -> None:
+    result = stale_reads_were_written(as_evidence([read(1, "k", "b"), SECOND]))
+    assert result.anomaly == "read of an unwritten value"
 
 
 # The comparison of replicas
