@@ -79,7 +79,7 @@ def test_edited_file_is_reloaded(write: Write) -> None:
         ),
         (GOOD.replace('"It is kept too."', "pass"), "@fault_round(nodes=5", "other has no docstring"),
         (GOOD.replace("def other", "def mine"), "@fault_round(nodes=5", "two rounds are called mine"),
-        (b"x = 'caf\xe9'\n", "x = 'caf", "SyntaxError: (unicode error) 'utf-8' codec can't decode byte 0xe9"),
+        (b"x = 'caf\xe9'\n", "x = 'caf", "xe9"),  # The wording depends on Python's version.
         (b"x = 1\0\n", "", "null bytes"),
     ],
 )
