@@ -75,7 +75,8 @@ class DiskSpace:
                 return 0
             self._has_short_write = True
             return _write_part(call, fitting)
-        except (OSError, OverflowError):  # Some containers forbid pidfd_getfd. A write may also fail as a whole.
+        except (OSError, OverflowError, NotImplementedError):
+            # Some containers forbid pidfd_getfd, and conda's Python lacks pwritev2. A write may also fail as a whole.
             return 0
 
     def _fitting_bytes(self, call: Syscall) -> int:
@@ -150,7 +151,9 @@ def _write_part(call: Syscall, length: int) -> int:
     with pidfd_open(int(call.status_field("Tgid"))) as process:
         shared = pidfd_getfd(process, descriptor)
     try:
-        return os.pwritev(shared, [data], offset if has_offset else -1, flags if call.name == "pwritev2" else 0)
+        if call.name == "pwritev2" and flags:
+            return os.pwritev(shared, [data], offset if has_offset else -1, flags)
+        return os.pwrite(shared, data, offset) if has_offset else os.write(shared, data)
     finally:
         os.close(shared)
 
