@@ -11,6 +11,7 @@ import pytest
 from faults.processes.managed import launch_program
 from faults.syscalls.full_disk import DiskSpace
 from faults.syscalls.interceptor import SyscallInterceptor
+from tests.live.disks.libc import LIBC_CALLS
 
 pytestmark = pytest.mark.usefixtures("interceptor")
 
@@ -33,12 +34,12 @@ REFUSED = [
     "os.pwrite(log, b'xx', 99)",
     "os.writev(log, [bytes(60), bytes(60)])",
     "os.pwritev(log, [b'x'], 100)",
-    "os.pwritev(log, [b'x'], 0, os.RWF_APPEND)",
+    "pwritev2(log, b'x', 0, RWF_APPEND)",
     "os.pwrite(sparse, b'x', 8192)",
     "os.pwrite(reserved, bytes(2), 65536)",
     "os.posix_fallocate(log, 0, 8192)",
     "os.sendfile(log, source, 0, 1000)",
-    "os.copy_file_range(source, log, 10, 0, 95)",
+    "copy_file_range(source, log, 10, 0, 95)",
     "os.splice(reader, log, 1, None, 100)",
     "open('data/new', 'w')",
     "os.open('new', os.O_CREAT, dir_fd=data)",
@@ -52,7 +53,7 @@ ALLOWED = [
     "os.write(appended, b'')",
     "os.pwrite(reserved, bytes(8192), 20000)",
     "os.posix_fallocate(reserved, 0, 8192)",
-    "os.copy_file_range(source, reserved, 1 << 30, 0, 0)",
+    "copy_file_range(source, reserved, 1 << 30, 0, 0)",
     "os.fsync(log)",
     "os.ftruncate(log, 1 << 20)",
     "os.truncate('data/log', 2 << 20)",
@@ -77,7 +78,7 @@ def outcomes(folder: Path, calls: list[str], *, is_full: bool = True) -> tuple[d
         sparse.truncate(65536)
     space = DiskSpace(data, logs=[data / "*.out"])
     space.is_full, interceptor, output = is_full, SyscallInterceptor({}, space=space), folder / "output"
-    argv = [sys.executable, "-Sc", PROGRAM, *calls]
+    argv = [sys.executable, "-Sc", LIBC_CALLS + PROGRAM, *calls]
     process = launch_program(argv, env={}, output=output, name="stock", interceptor=interceptor, folder=folder)
     process.join(60)
     process.kill()

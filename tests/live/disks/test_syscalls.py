@@ -25,6 +25,7 @@ from faults.network.toxiproxy import servers_by_source
 from faults.processes.managed import ManagedProcess, launch_program
 from faults.syscalls.interceptor import SyscallInterceptor
 from tests.live.clusters import count_resources, has_exited
+from tests.live.disks.libc import LIBC_CALLS
 
 pytestmark = pytest.mark.usefixtures("interceptor")
 
@@ -42,7 +43,7 @@ class Launcher:
 
     def start(self, interceptor: SyscallInterceptor, program: str, *arguments: object) -> ManagedProcess:
         imports = "".join(f"import {module}\n" for module in MODULES if f"{module}." in program)
-        argv = [sys.executable, "-Sc", imports + program, *map(str, arguments)]
+        argv = [sys.executable, "-Sc", imports + LIBC_CALLS + program, *map(str, arguments)]
         self._started.append(launch_program(argv, env={}, output=self._output, name="stock", interceptor=interceptor))
         return self._started[-1]
 
@@ -373,7 +374,7 @@ os.write(ctypes.CDLL(None).syscall(437, -100, b"log", how, len(how)), b"kept")""
     "by a program that it starts": """
 code = "import os; os.write(os.open('log', os.O_CREAT | os.O_WRONLY | os.O_SYNC), b'kept')"
 subprocess.run([sys.executable, "-Sc", code], check=True)""",
-    "pwritev2": SYNCED_MIDWAY + "os.pwritev(log, [b'kept'], 3, os.RWF_DSYNC)",
+    "pwritev2": SYNCED_MIDWAY + "pwritev2(log, b'kept', 3, RWF_DSYNC)",
     "msync": SYNCED_MIDWAY
     + """
 import mmap
@@ -393,7 +394,7 @@ os.unlink("other")
 mapped[3:7] = b"kept"
 mapped.flush()""",
     "AIO fsync": SYNCED_MIDWAY + AIO + "os.write(log, b'kept'); aio(2, 0, 0, 0, 0)",
-    "AIO write": SYNCED_MIDWAY + AIO + "aio(1, os.RWF_DSYNC, ctypes.addressof(data), 4, 3)",
+    "AIO write": SYNCED_MIDWAY + AIO + "aio(1, RWF_DSYNC, ctypes.addressof(data), 4, 3)",
     "cp and fsync": "open('../old', 'w').write('kept'); os.system('cp ../old log'); os.fsync(os.open(path, 0))",
     "moved in from elsewhere": "open('../old', 'w').write('kept'); os.rename('../old', path)",
     "O_TMPFILE": """
@@ -425,7 +426,7 @@ WRITTEN = "log = os.open(path, os.O_CREAT | os.O_WRONLY); os.write(log, b'lost')
 TO_COPY = "open('../old', 'w').write('lost'); old = os.open('../old', os.O_RDONLY)\n"
 VOLATILE = {
     "cp": TO_COPY + "os.system('cp ../old log')",
-    "copy_file_range": TO_COPY + "os.copy_file_range(old, os.open(path, os.O_CREAT | os.O_WRONLY), 4)",
+    "copy_file_range": TO_COPY + "copy_file_range(old, os.open(path, os.O_CREAT | os.O_WRONLY), 4)",
     "sendfile": TO_COPY + "os.sendfile(os.open(path, os.O_CREAT | os.O_WRONLY), old, 0, 4)",
     "a refused reflink": WRITTEN + "import ctypes; assert ctypes.CDLL(None).ioctl(log, 0x40049409, log) == -1",
     "reads with O_DIRECT": WRITTEN + "import fcntl; fcntl.fcntl(os.open(path, 0), fcntl.F_SETFL, os.O_DIRECT)",
@@ -478,9 +479,9 @@ AIO_WRITE = "aio(1, {}, ctypes.addressof(data), 4, 0)"
 WAITING_WRITES = {
     "O_SYNC": (os.O_SYNC, "os.write(log, b'kept')"),
     "O_DSYNC": (os.O_DSYNC, "os.pwritev(log, [b'kept'], 0)"),
-    "RWF_DSYNC": (0, "os.pwritev(log, [b'kept'], 0, os.RWF_DSYNC)"),
+    "RWF_DSYNC": (0, "pwritev2(log, b'kept', 0, RWF_DSYNC)"),
     "AIO with O_DSYNC": (os.O_DSYNC, AIO_WRITE.format(0)),
-    "AIO with RWF_DSYNC": (0, AIO_WRITE.format("os.RWF_DSYNC")),
+    "AIO with RWF_DSYNC": (0, AIO_WRITE.format("RWF_DSYNC")),
     "AIO fsync": (0, "aio(2, 0, 0, 0, 0)"),
 }
 """The flags of a file, and a statement that waits for its disk."""
@@ -515,7 +516,7 @@ def test_a_faulty_disk_spares_buffered_writes(launcher: Launcher, tmp_path: Path
 
 
 def test_a_request_that_must_not_block_completes_with_eagain_on_a_slow_disk(launcher: Launcher, tmp_path: Path) -> None:
-    outcome = write_to_faulty_disk(launcher, tmp_path, tmp_path / "log", os.O_DSYNC, AIO_WRITE.format("os.RWF_NOWAIT"))
+    outcome = write_to_faulty_disk(launcher, tmp_path, tmp_path / "log", os.O_DSYNC, AIO_WRITE.format("RWF_NOWAIT"))
     assert outcome == (["EIO", "EAGAIN", "EAGAIN"], 0)
     assert (tmp_path / "log").read_bytes() == b""
 

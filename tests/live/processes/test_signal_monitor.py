@@ -143,7 +143,8 @@ def test_a_stop_of_any_process_is_a_pause_until_it_continues(wrap: Wrap, tmp_pat
     [
         "os.kill(os.getpid(), 9)",
         "signal.raise_signal(9)",
-        "signal.pidfd_send_signal(os.pidfd_open(os.getpid()), 9)",
+        # These are pidfd_send_signal and pidfd_open, which conda's builds of Python lack.
+        "import ctypes; call = ctypes.CDLL(None).syscall; call(424, call(434, os.getpid(), 0), 9, None, 0)",
         "os.fork() or os.kill(os.getppid(), 9)",
         "signal.raise_signal(15)",
         f"{REPORTS}; signal.raise_signal(15)",
