@@ -20,6 +20,8 @@ FINDINGS = ROOT / "findings"
 """Scenarios in this folder count as user code, even when installed in site-packages."""
 GLUE_FILES = (contextlib.__file__, "<string>")
 """Frames of context managers and generated dataclass methods."""
+CYTHON_SUFFIXES = (".pyx", ".pxi", ".pxd")
+"""Frames of compiled libraries, such as psycopg. Their paths are relative to the folder of the build."""
 LIBRARIES = {Path(sysconfig.get_path(name)).resolve() for name in ("stdlib", "platstdlib", "purelib", "platlib")}
 
 
@@ -127,6 +129,8 @@ def drop_own_frames(error: BaseException) -> None:
 
 def _is_library(filename: str) -> bool:
     """Return whether the file is neither bench code nor user code. The bench may itself be in site-packages."""
+    if filename.endswith(CYTHON_SUFFIXES):
+        return True
     folders = set(Path(filename).resolve().parents)
     return _is_glue(filename) or (bool(folders & LIBRARIES) and folders.isdisjoint((*OWN_PACKAGES, FINDINGS)))
 

@@ -134,6 +134,14 @@ def test_an_assertion_of_a_library_that_the_test_calls_is_failed(tmp_path: Path)
     assert run(lambda _: unittest.TestCase().assertEqual(1, 2), tmp_path).verdict is Verdict.FAILED  # noqa: PT009
 
 
+def test_an_error_in_a_compiled_library_names_the_line_of_the_test(tmp_path: Path) -> None:
+    def wait() -> None:
+        pytest.fail("timed out")
+
+    wait.__code__ = wait.__code__.replace(co_filename="driver/waiting.pyx")
+    assert run(lambda _: wait(), tmp_path).decisive.reason.startswith("test_outcomes.py:")
+
+
 def wait_for_a_deaf_leader_to_be_replaced(cluster: Cluster) -> None:
     cluster.put("x", "1")
     old = cluster.wait_for_leader()
