@@ -250,7 +250,7 @@ class System:
         if self._bug is Bug.FLAPS and self._design.reports_live_members and self._victim not in (None, *members):
             self._misbehave(f"{self._victim} flaps")
         if self._bug is Bug.WRONG_VIEW and name == self._victim:
-            other = max(set(self.nodes) - {name, leader})
+            other = max(set(self.nodes) - {name, self.shard_of(key).leader})
             return other, members - {other}
         return leader, members
 

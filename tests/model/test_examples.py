@@ -34,6 +34,10 @@ OUTAGES = {
         Design(Shape.LEADERLESS, bug=Bug.NEEDS_EVERY_NODE, hangs=True),
         (Step(FaultKind.PAUSE, "n1"), Step(FaultKind.FAIL_FSYNC, "n3", deadlines=0.5)),
     ),
+    "a node names a wrong leader while it reaches none": Experiment(
+        Design(Shape.LEADER, bug=Bug.WRONG_VIEW, fields=LEADER),
+        (Step(FaultKind.KILL, "n3"), Step(FaultKind.ISOLATE, "n1"), Step(FaultKind.ISOLATE, "n3", heals=False)),
+    ),
     "a single write hangs": Experiment(Design(Shape.LEADER, bug=Bug.NEEDS_EVERY_NODE, hangs=True), ISOLATE_N3),
     "the machine stalls in the middle of the outage": Experiment(
         Design(Shape.LEADER, bug=Bug.NEEDS_EVERY_NODE),
