@@ -16,7 +16,10 @@ pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 WEB = 'command = "{python} -m http.server -b 127.0.0.1 -d {data} {client.port}"\n'
 ONE_PORT = 'ports = { client = "clients" }\n'
 CRASHES = '''command = """{python} -c "import os, socket
-socket.create_server(('127.0.0.1', {client.port})).accept(), os._exit(3)" """'''
+server = socket.create_server(('127.0.0.1', {client.port}))
+while not (client := server.accept()[0]).recv(1): pass
+os._exit(3)" """'''
+"""A server that exits at its first request. The bench's check for an open port connects, but sends nothing."""
 TWO_SERVERS = """
 import pytest, requests
 from raft_bench.api import CLIENT
