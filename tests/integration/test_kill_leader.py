@@ -3,7 +3,7 @@
 import pytest
 
 from raft_bench.api import Cluster
-from raft_bench.konsul import IS_LEADER, LEADER_CHANGES, get_json, metric, metric_sum, reported_leaders
+from raft_bench.konsul import IS_LEADER, LEADER_CHANGES, get_json, metric, reported_leaders, wait_for_metric_sum
 
 pytestmark = pytest.mark.cluster(nodes=3, profile="default")
 
@@ -18,7 +18,7 @@ def test_a_follower_takes_over_and_the_old_leader_returns_as_a_follower(cluster:
     new_leader = cluster.wait_for_leader(other_than=old_leader)
 
     assert reported_leaders(cluster, survivors) == {new_leader}
-    assert metric_sum(cluster, IS_LEADER) == 1
+    wait_for_metric_sum(cluster, IS_LEADER, 1)
     assert metric(cluster, new_leader, LEADER_CHANGES) > changes_before[new_leader]
     assert cluster.read_newest("price") == "10"
 
@@ -40,10 +40,10 @@ def test_no_leader_is_elected_until_a_majority_runs_again(cluster: Cluster) -> N
     cluster.wait_until(lambda: cluster.role(survivor) == "Candidate", "the survivor starts an election")
 
     assert get_json(cluster, survivor, "/cluster/leader")["error"] == "no leader"
-    assert metric_sum(cluster, IS_LEADER) == 0
+    wait_for_metric_sum(cluster, IS_LEADER, 0)
     assert not cluster.client(survivor).put("price", "12").ok, "a node without a majority acknowledged a write"
 
     cluster.restart(follower)
 
     assert cluster.read_newest("price") == "10"
-    assert metric_sum(cluster, IS_LEADER) == 1
+    wait_for_metric_sum(cluster, IS_LEADER, 1)

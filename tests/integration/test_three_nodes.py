@@ -3,7 +3,7 @@
 import pytest
 
 from raft_bench.api import Cluster
-from raft_bench.konsul import IS_LEADER, get_json, metric_sum, reported_leaders
+from raft_bench.konsul import IS_LEADER, get_json, reported_leaders, wait_for_metric_sum
 
 pytestmark = pytest.mark.cluster(nodes=3, profile="default")
 
@@ -26,7 +26,7 @@ def test_all_nodes_report_the_same_single_leader(cluster: Cluster) -> None:
     leader = cluster.wait_for_leader()
 
     assert reported_leaders(cluster, cluster.nodes) == {leader}
-    assert metric_sum(cluster, IS_LEADER) == 1
+    wait_for_metric_sum(cluster, IS_LEADER, 1)
     assert get_json(cluster, leader, "/cluster/leader")["is_self"], "the leader does not report itself"
     assert get_json(cluster, leader, "/cluster/status")["state"] == "Leader"
     for follower in cluster.others(leader):
