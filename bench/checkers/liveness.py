@@ -457,7 +457,7 @@ def _slowed_intervals(majority: Majority, evidence: Evidence) -> Iterator[Interv
     """Yield the parts of the majority's interval in which a fault may have delayed responses to clients."""
     for period in evidence.derive(slowdowns):
         since_s = max(period.since_s, majority.since_s)
-        until_s = min(period.until_s + period.delay_s, majority.until_s)
+        until_s = min(period.until_s + period.lingers_s, majority.until_s)
         if since_s > until_s:
             continue
         slowed = set(period.nodes) - majority.nodes
@@ -653,7 +653,7 @@ def _outage(
 def _leader_hang_end_s(hang: Period, majority: Majority, evidence: Evidence) -> float:
     """Return when a leader's hung disk stops explaining an outage: it responds, the leader stops, or another leads."""
     others = set(majority.nodes) - {hang.target}
-    ends_s = [hang.until_s + hang.delay_s]  # Healing does not release an fsync that is waiting.
+    ends_s = [hang.until_s]
     ends_s += [stop.at_s for stop in evidence.records(Stopped) if stop.node == hang.target]
     ends_s += [status.at_s for status in evidence.records(Status) if status.role == "Leader" and status.node in others]
     return min(end_s for end_s in ends_s if end_s >= hang.since_s)
@@ -666,7 +666,7 @@ def _active_throughout(since_s: float, due_s: float, evidence: Evidence) -> list
     return [
         period
         for period in cluster_fault_periods(evidence)
-        if period.since_s <= halfway_s and due_s <= period.until_s + period.delay_s and period not in small
+        if period.since_s <= halfway_s and due_s <= period.until_s + period.lingers_s and period not in small
     ]
 
 

@@ -60,7 +60,7 @@ class HealthChange(NamedTuple):
     target: Target
     begins: bool
     delay_s: float = 0.0
-    """The delay that the fault adds."""
+    """The delay that the fault adds to messages."""
 
 
 def majorities(evidence: Evidence) -> Iterator[Majority]:
@@ -145,7 +145,7 @@ def _health_changes(evidence: Evidence) -> Iterator[HealthChange]:
     faults = [period for period in disturbances(evidence) if period not in small]
     damages = [Period(damage.at_s, math.inf, damage.node) for damage in evidence.records(FileDamaged)]
     for period in (*faults, *backoff_periods(evidence.timeline), *damages, *_startups(evidence), *_exits(evidence)):
-        yield HealthChange(period.since_s, period.target, begins=True, delay_s=period.delay_s)
+        yield HealthChange(period.since_s, period.target, begins=True, delay_s=period.lingers_s)
         if not isinstance(period.fault, Move):  # No record shows when a moved node is reachable again.
             yield HealthChange(period.until_s, period.target, begins=False)
 

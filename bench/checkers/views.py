@@ -57,7 +57,7 @@ def fault_free_periods(evidence: Evidence, since_s: float, also_busy: Iterable[I
     """Yield the intervals without faults, restarts or `also_busy` that are longer than the recovery deadline."""
     faults = with_permanent_strands(cluster_fault_periods(evidence))
     periods = (*faults, *backoff_periods(evidence.timeline))
-    busy = [(period.since_s, period.until_s + period.delay_s) for period in periods]
+    busy = [(period.since_s, period.until_s + period.lingers_s) for period in periods]
     busy += [(period.since_s, period.until_s + evidence.restart_s) for period in down_periods(evidence)]
     # While the bench stalled, the nodes were stalled too, or were waiting for its syscall interceptor.
     busy += [(stall.since_s, stall.at_s) for stall in evidence.records(BenchStalled)]

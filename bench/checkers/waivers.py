@@ -178,8 +178,8 @@ def _after_running(node: str, since_s: float, seconds: float, evidence: Evidence
     due_s = after_awake(evidence.timeline, since_s, seconds)
     for period in periods_of(evidence, Pause, SlowDisk, node=node):
         if period.overlaps(since_s, due_s):
-            is_pause = isinstance(period.fault, Pause)
-            due_s += period.until_s - max(since_s, period.since_s) if is_pause else period.delay_s
+            lasted_s = period.until_s - max(since_s, period.since_s)
+            due_s += lasted_s if isinstance(period.fault, Pause) else min(lasted_s, period.delay_s)
     return due_s
 
 

@@ -97,9 +97,9 @@ def _bars(fault: Sequence[Period]) -> Iterator[Span]:
         remaining = [period for period in fault if period.until_s >= until_s]
         text = describe_state([period.target for period in remaining], first.state)
         yield Span(since_s, until_s, "fault", text, _describe(remaining) if is_on_links else first.state)
-    if first.delay_s >= MIN_LINGERING_S and not first.has_missed:
-        text = f"{'a message' if is_on_links else 'an fsync'} may still be delayed"
-        yield Span(ends_s[-1], ends_s[-1] + first.delay_s, "lingering", text, text)
+    if first.lingers_s >= MIN_LINGERING_S and not first.has_missed:
+        text = "a message may still be delayed"
+        yield Span(ends_s[-1], ends_s[-1] + first.lingers_s, "lingering", text, text)
 
 
 def _combined(bars: Sequence[Span]) -> Iterator[Span]:
@@ -152,6 +152,6 @@ def faults_before(violation: CheckResult, evidence: Evidence) -> list[FaultSumma
         is_own = any(period.target in crashed for period in fault)
         return is_own, end_s(fault) >= began_s, is_most_severe, min(end_s(fault), at_s), fault[0].since_s
 
-    recent = [fault for fault in begun if end_s(fault) + fault[0].delay_s >= since_s] or sorted(begun, key=end_s)[-1:]
+    recent = [fault for fault in begun if end_s(fault) + fault[0].lingers_s >= since_s] or sorted(begun, key=end_s)[-1:]
     recent.sort(key=relevance, reverse=True)
     return [FaultSummary(fault[0].since_s, end_s(fault), _describe(fault)) for fault in recent]

@@ -59,7 +59,9 @@ def test_a_renewed_lease_lasts(cluster_factory: Callable[..., Cluster], system: 
 
     with cluster.inject(SlowDisk(leader, latency_ms=1000 * STALL_S)):
         cluster.send(follower, Put("other", "1"))  # The leader stalls in the fsync of this write, and is replaced.
-        cluster.wait(3, until=lock.is_lost_despite_renewal)
+        cluster.wait(STALL_S, until=lock.is_lost_despite_renewal)
+    # The old leader wakes up, and the lease has expired on its own clock.
+    is_lost = cluster.wait(3, until=lock.is_lost_despite_renewal)
     # That fsync still takes its time. Then the old leader wakes up, and the lease has expired on its own clock.
     is_lost = cluster.wait(STALL_S, until=lock.is_lost_despite_renewal)
 

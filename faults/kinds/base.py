@@ -223,7 +223,7 @@ class Fault(Action, frozen=True, kw_only=True):
 
     @property
     def delay_s(self) -> float:
-        """The longest delay that the fault adds to a message or an fsync. Effects can linger this long after a heal."""
+        """The longest delay that the fault adds to a message or an fsync."""
         return 0.0
 
     def renamed(self, rename: Callable[[str], str]) -> Self:

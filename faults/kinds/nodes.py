@@ -334,6 +334,7 @@ class SlowDisk(DiskFault, frozen=True):
     """Extra latency of `latency_ms` on each fsync, fdatasync and msync of the node, until the fault ends.
 
     Synchronous writes, file creations and renames are delayed too. Buffered writes are not.
+    The end of the fault releases the calls that are waiting.
     The fault outlasts a restart, and overlapping latencies add up. Needs ``slow_disk``.
 
     Example: ``with cluster.inject(SlowDisk("leader", latency_ms=500)):``

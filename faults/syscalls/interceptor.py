@@ -79,6 +79,8 @@ MESSAGE_START = struct.Struct("=QI4xQQ")
 """The start of a `struct msghdr`: the pointer and length of its address, and the pointer and number of its buffers."""
 MAX_MESSAGES = 1024
 """The kernel sends no more in one `sendmmsg`."""
+HEAL_POLL_S = 0.02
+"""The longest time for which a delayed call keeps waiting after its disk has healed."""
 MAX_INSTALL_ERROR_BYTES = 1024
 DatagramFilters = Mapping[Address, Callable[[], bool]]
 """For each UDP port of a peer, a function that returns whether to drop the next datagram."""
@@ -233,6 +235,7 @@ class SyscallInterceptor:
             return None
         deadlines_s = [point.due_s for point, _ in self._at_breakpoint.values()]
         deadlines_s += [due_s for due_s, _ in self._delayed.values()]
+        deadlines_s.append(time.monotonic() + HEAL_POLL_S)
         return max(0.0, min(deadlines_s) - time.monotonic()) * 1000
 
     def _breakpoint_of(self, call: Syscall) -> Breakpoint | None:
@@ -444,9 +447,12 @@ class SyscallInterceptor:
                 if runs_now:
                     self._handle(call)
         for thread, (until_s, call) in list(self._delayed.items()):
-            if until_s <= now_s:
+            due_s = min(until_s, now_s + self.extra_s)  # After a heal, only the remaining faults delay the call.
+            if due_s <= now_s:
                 del self._delayed[thread]
                 self._allow(call)
+            else:
+                self._delayed[thread] = (due_s, call)
 
 
 def _address_buffers(call: Syscall, memory: int) -> list[tuple[int, int]]:

@@ -145,6 +145,8 @@ class SimulatedProcesses(Processes):
         simulated = self._nodes[node]
         simulated.disk.full = state.disk_full
         simulated.disk.extra_s = state.disk_latency_ms / 1000
+        if simulated.process and state.disk_latency_ms < previous.disk_latency_ms:
+            simulated.process.shorten_fsync()
         if state.fsync_fails != previous.fsync_fails:
             simulated.disk.fails_next = state.fsync_fails
         if state.fsync_callbacks != previous.fsync_callbacks:

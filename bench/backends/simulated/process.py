@@ -68,6 +68,7 @@ class SimulatedProcess:
     _busy: bool = False
     _in_slow_fsync: bool = False
     """Whether a slow fsync is in progress, during which peer messages also go to `Server.during_fsync`."""
+    _unsynced_effects: Effects | None = None
     _paused_effects: Effects | None = None
     _inbox: list[Any] = field(default_factory=list)
     _timer_s: float = math.inf
@@ -113,6 +114,11 @@ class SimulatedProcess:
         if not self._busy:
             self._arm_timer()
 
+    def shorten_fsync(self) -> None:
+        """After a heal, let an fsync in progress wait no longer than the disk's remaining latency."""
+        if self._unsynced_effects is not None:
+            self.simulator.engine.after(self.disk.extra_s, self._on_synced, self._unsynced_effects)
+
     def deliver(self, item: Any) -> None:
         """Pass a message or request to the server, or queue it during a pause or an fsync."""
         if self._busy or self.paused:
@@ -154,6 +160,7 @@ class SimulatedProcess:
         except DiskError as error:
             self._end(str(error))
             return
+        self._unsynced_effects = effects
         self.simulator.engine.after(took_s, self._on_synced, effects)
         self.host.fsync_started(took_s)
         if self.server.fsync_is_slow:
@@ -168,8 +175,9 @@ class SimulatedProcess:
         self._arm_timer()
 
     def _on_synced(self, effects: Effects) -> None:
-        if self.dead:
+        if self.dead or effects is not self._unsynced_effects:  # `shorten_fsync` schedules a second end.
             return
+        self._unsynced_effects = None
         self._in_slow_fsync = False
         self.simulator.observer.saved(self.name, self.disk.sync(), self.simulator.engine.now)
         self.simulator.engine.after(MAX_WAKEUP_S * self.draw_random(), self._on_wakeup, effects)

@@ -35,7 +35,7 @@ from bench.core.user_code.timeouts import TimeLimitError
 from bench.core.verdict import Verdict
 from bench.core.workload import Rate, Workload
 from bench.workloads import default_workload
-from faults.kinds import DamagedFile, Kill
+from faults.kinds import DamagedFile, Kill, LinkFault
 from faults.phrases import listed
 
 SECOND_WAIT_FACTOR = 3
@@ -123,7 +123,8 @@ class RecoveryPhase:
     def _run_checks(self, factor: int = 1) -> Stall | None:
         """Run the recovery checks. Return None if they pass, or a `Stall` after `factor` timeouts without progress."""
         backend = self._backend
-        delays_s = sum(began.fault.delay_s for began in select(backend.timeline, FaultBegan))
+        faults = (began.fault for began in select(backend.timeline, FaultBegan))
+        delays_s = sum(fault.delay_s for fault in faults if isinstance(fault, LinkFault))
         # Without reads of single keys, data counts as lost only once it has been missing for a while.
         is_short = self._began.is_short and self._workload.read is not None
         settings = backend.plan.settings

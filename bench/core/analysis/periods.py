@@ -65,6 +65,11 @@ class Period(NamedTuple):
         return self.fault.delay_s if self.fault else 0.0
 
     @property
+    def lingers_s(self) -> float:
+        """The time after the heal for which a delayed message may still be on its way."""
+        return self.delay_s if isinstance(self.target, Link) else 0.0
+
+    @property
     def has_missed(self) -> bool:
         """Whether the fault is known to have had no effect."""
         return self.hits is not None and not self.hits.amount

@@ -94,7 +94,7 @@ def slow_disk(cluster: Cluster, context: RoundContext, victim: str) -> None:
     node = choose_victim(context, victim)
     two_elections_ms = round(2000 * context.election_s)
     with cluster.inject(SlowDisk(node, two_elections_ms)):
-        cluster.wait(1.5 * context.election_s)
+        cluster.wait(2 * context.election_s)
     cluster.wait_for_writes()
     if victim == "leader" and context.choose_leader() == node:
         hang_disk(cluster, context, node)
@@ -109,10 +109,7 @@ def hang_disk(cluster: Cluster, context: RoundContext, node: str) -> None:
     latency_ms = min(round(1000 * (proof_s + 2 * context.election_s)), MAX_LATENCY_MS)
     with cluster.inject(SlowDisk(node, latency_ms)):
         cluster.wait(context.election_s)  # Some writes may pass before the node needs its disk.
-        others_serve = cluster.wait(proof_s, until=cluster.writes_condition(3, on=cluster.others(node)))
-    if others_serve and cluster.supports("kill"):  # Healing does not release an fsync that is waiting.
-        cluster.begin(Kill(node))
-        cluster.start(node, wait=False)
+        cluster.wait(proof_s, until=cluster.writes_condition(3, on=cluster.others(node)))
     cluster.wait_for_writes()
 
 

@@ -171,16 +171,17 @@ def term_changes_during_sync(cluster: Cluster, context: RoundContext) -> None:
     node = context.rng.choice((leader, sides.followers[0]))
     held_s = 2 * context.election_s
     released_s = cluster.now_s + held_s
-    with cluster.inject(SlowDisk(node, round(1000 * held_s))):
-        cluster.wait(context.load.timeout_s, until=lambda: cluster.has_hit(node))
-    context.partition(leader)
 
     def has_election_begun() -> bool:
         statuses = map(cluster.status, cluster.others(leader, node))
         return any(status and status.leader != leader for status in statuses)
 
-    is_in_time = cluster.wait(released_s - cluster.now_s, until=has_election_begun)
-    context.observe("an election begins while the fsync is held", bool(is_in_time))
+    with cluster.inject(SlowDisk(node, round(1000 * held_s))):
+        cluster.wait(context.load.timeout_s, until=lambda: cluster.has_hit(node))
+        context.partition(leader)
+        is_in_time = cluster.wait(released_s - cluster.now_s, until=has_election_begun)
+        context.observe("an election begins while the fsync is held", bool(is_in_time))
+        cluster.wait(released_s - cluster.now_s)
     cluster.wait_for_writes(1, on=cluster.others(leader))
 
 

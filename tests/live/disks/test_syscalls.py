@@ -698,3 +698,13 @@ def test_random_faults_leak_no_resources(launcher: Launcher, link: socket.socket
         del process
         launcher.end()
     assert count_resources() == before
+
+
+@pytest.mark.parametrize("remaining_s", [0.0, 0.05])
+def test_a_heal_releases_a_waiting_fsync(launcher: Launcher, tmp_path: Path, remaining_s: float) -> None:
+    interceptor = SyscallInterceptor({})
+    interceptor.extra_s = FOREVER_S
+    launcher.start(interceptor, WRITES + "os.fsync(file)\nprint('saved', flush=True)", tmp_path / "file")
+    wait_until(lambda: interceptor.hits["slow"], "the fsync waits")
+    interceptor.extra_s = remaining_s
+    launcher.wait_for_line("saved")

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from bench.api import Put, SlowDisk
 from bench.backends.simulated.backend import SimulatedBackend, SimulatedCluster
 from bench.cluster.cluster import Cluster
 from bench.cluster.recovery.convergence import has_converged
@@ -344,3 +345,14 @@ def test_a_wait_for_a_leader_writes_nothing_while_the_majority_is_down() -> None
         with pytest.raises(WaitTimeoutError):
             cluster.wait_for_leader(timeout_s=3)
         assert not list(cluster.history)
+
+
+def test_an_fsync_waits_until_the_last_slow_disk_has_healed() -> None:
+    with SimulatedCluster(plan(1)) as cluster:
+        cluster.put("price", "10")
+        with cluster.inject(SlowDisk("n1", 60_000)):
+            with cluster.inject(SlowDisk("n1", 30_000)):
+                response = cluster.send("n1", Put("price", "12"))
+                cluster.wait(0.1)
+            assert cluster.wait(0.1, until=response) is None
+        assert cluster.wait_until(response, "the write ends", 0.1).ok

@@ -151,7 +151,7 @@ def test_the_bar_of_a_fault_lasts_as_long_as_its_effect() -> None:
         ScenarioEnded(9),
     )
     assert faults_of(result, "n1") == [[(1, 3, "killed")]]
-    assert faults_of(result, "n2") == [[(1, 2, "slowed by 4000 ms per fsync"), (2, 6, "an fsync may still be delayed")]]
+    assert faults_of(result, "n2") == [[(1, 2, "slowed by 4000 ms per fsync")]]
     assert faults_of(result, "network")[0][0] == (4, 7, "silent until reconnected: n2 → n1")
 
 
