@@ -110,10 +110,8 @@ def bind(host: str, port: int | FirstFree, purpose: str) -> socket.socket:
     reason = ""
     for candidate in range(first, first + attempts):
         listener = socket.socket()
-        if isinstance(port, int):
-            # Only for an explicit port. With SO_REUSEADDR, a port that is bound but not listening looks free, and the
-            # bench reserves its link ports that way.
-            listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        # Otherwise the connections of a killed node would keep it from getting its port again.
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
             listener.bind((host, candidate))
             listener.listen(BACKLOG)

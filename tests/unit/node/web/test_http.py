@@ -16,10 +16,7 @@ HOST = "127.0.0.1"
 
 @pytest.fixture
 def taken() -> Iterator[int]:
-    """A port that is bound but not listening, like the bench's link ports."""
-    with socket.socket() as holder:
-        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        holder.bind((HOST, 0))
+    with socket.create_server((HOST, 0)) as holder:
         yield holder.getsockname()[1]
 
 
@@ -28,7 +25,7 @@ def port_of(listener: socket.socket) -> int:
     return port
 
 
-def test_first_free_skips_reserved_port(taken: int) -> None:
+def test_first_free_skips_port_in_use(taken: int) -> None:
     with contextlib.closing(bind(HOST, FirstFree(taken), "tests")) as listener:
         assert port_of(listener) > taken
         with socket.create_connection((HOST, port_of(listener))):
@@ -42,14 +39,16 @@ def test_explicit_port_in_use_is_an_error() -> None:
             bind(HOST, port_of(other), "tests")
 
 
-def test_explicit_port_in_time_wait_is_reused() -> None:
+@pytest.mark.parametrize("is_explicit", [True, False])
+def test_port_in_time_wait_is_reused(is_explicit: bool) -> None:
     """Needed when a node restarts immediately."""
     with contextlib.closing(bind(HOST, 0, "tests")) as before:
         port = port_of(before)
         with socket.create_connection((HOST, port)) as client:
             before.accept()[0].close()
             assert client.recv(1) == b""
-    bind(HOST, port, "tests").close()
+    with bind(HOST, port if is_explicit else FirstFree(port), "tests") as after:
+        assert port_of(after) == port
 
 
 def test_non_local_address_is_an_error() -> None:
