@@ -74,7 +74,7 @@ def chart_of(
         upper.append(msgspec.structs.replace(lane, faults=rows))
     instants = [pin.at_s] if pin else sorted({span.from_s for lane in upper for span in _bars(lane)})
 
-    clients = ClientLanes(evidence, violation, from_s, to_s)
+    clients = ClientLanes(evidence, violation, from_s, to_s, is_running=now_s is not None)
     drawn_operations = closest([op.invoked_s for op in clients.background], instants, MAX_OPERATIONS)
     sent = tuple(node_lanes.votes(evidence.traces))
     drawn_messages = closest([message.sent_s for message in sent], instants, MAX_MESSAGES)

@@ -35,7 +35,9 @@ MIN_LATENCY_S = 1e-5
 class ClientLanes:
     """Builds the chart lanes for the client operations, throughput and latency between `from_s` and `to_s`."""
 
-    def __init__(self, evidence: Evidence, violation: CheckResult | None, from_s: float, to_s: float) -> None:
+    def __init__(
+        self, evidence: Evidence, violation: CheckResult | None, from_s: float, to_s: float, *, is_running: bool
+    ) -> None:
         self._evidence = evidence
         self._from_s = from_s
         self._to_s = to_s
@@ -48,7 +50,8 @@ class ClientLanes:
         """The operations that the violation cites, each with a note on its legal results."""
         rest = [op for op in operations if _key(op) not in notes] if notes else operations
         has_rounds = any(evidence.records(RoundEnded))
-        self.scripted = [] if notes or has_rounds else _scripted(rest)
+        # On the live page, a lane for each request would push the nodes out of view.
+        self.scripted = [] if notes or has_rounds or is_running else _scripted(rest)
         """The operations of clients that sent only a few, which are presumably the scenario's own."""
         scripted_clients = {op.client for op in self.scripted}
         self.background = [op for op in rest if op.client not in scripted_clients]

@@ -91,12 +91,24 @@ def test_one_button_isolates_and_rejoins_a_node(page: Page) -> None:
 
 def test_split_form_partitions_and_log_filters_by_source(page: Page) -> None:
     page.find("#more").click()
-    page.find("#partition input").send_keys("n1,n2 n3\n")
+    page.find("#partition input").send_keys("n1, n2 n3\n")
     page.until(lambda: status()["groups"] == [["n1", "n2"], ["n3"]], "n3 is alone")
     page.find("#more").click()
     Select(page.find("#source")).select_by_visible_text("links")
     page.until(lambda: "n1<->n3, n2<->n3 were cut" in page.find("#log").text, "the log shows the cut")
     assert {entry.get_attribute("data-source") for entry in shown(page, "#log li")} == {"links"}
+
+
+def test_a_refusal_appears_beside_its_button(page: Page) -> None:
+    page.find('[aria-label="isolate n3"]').click()
+    page.until(lambda: page.cut("n1", "n3"), "n3 is cut off")
+    page.find('[aria-label="isolate n2"]').click()
+    page.until(lambda: page.browser.title.startswith("no node leads"), "the leader steps down")
+    page.find("#request [value=get]").click()
+    output = page.find("#request output")
+    page.until(lambda: "the read" in output.text, "the page shows the refusal")
+    assert "--node" not in output.text
+    assert all("400" in str(error) for error in errors(page.browser))
 
 
 def test_log_scrolls_to_new_lines_until_the_user_scrolls_up(page: Page) -> None:

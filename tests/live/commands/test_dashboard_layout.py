@@ -63,7 +63,8 @@ return document.elementFromPoint(ahead.x, ahead.y).closest("[data-node]").datase
 @functools.cache
 def timeline(size: int) -> str:
     with SimulatedCluster(plan(size)) as cluster:
-        cluster.put("price", "10")
+        for price in range(7):
+            cluster.put("price", str(price))
         cluster.network.isolate("n1")
         cluster.wait(0.5)
         return RecentActivity(cluster, {}).picture()

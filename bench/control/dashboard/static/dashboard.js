@@ -34,13 +34,13 @@ async function request(path, options = {}) {
 }
 
 /** Send a command and return its result. On failure, show the error and return null. */
-async function command(name, args = {}) {
+async function command(name, args = {}, showError = showMessage) {
   try {
     const response = await (await request(`/${name}`, { method: "POST", body: JSON.stringify(args) })).json();
     showMessage(response.warnings.join("; "));
     return response;
   } catch (error) {
-    showMessage(error.message);
+    showError(error.message);
     return null;
   }
 }
@@ -296,13 +296,17 @@ async function partition(sides) {
   if (within.some(([a, b]) => linkFaults(a, b))) await command("heal", { links: within, only: "Cut" });
 }
 
+/** The last clause of an error, if it names an option of the command line. */
+const ADVICE_ON_OPTIONS = /;[^;]* --\w[^;]*$/;
+
 async function sendRequest({ key, value, node }, action) {
   const output = $("#request output");
   writeLine(output, "waiting for the response");
   const details = action === "put" ? { value } : { freshness: "linearizable" };
-  const response = await command(action, { key, node: node || null, ...details });
-  if (!response) writeLine(output, "");
-  else if (action === "put") writeLine(output, `${response.node} acknowledged ${value}`);
+  const showError = (text) => writeLine(output, text.replace(ADVICE_ON_OPTIONS, ""));
+  const response = await command(action, { key, node: node || null, ...details }, showError);
+  if (!response) return;
+  if (action === "put") writeLine(output, `${response.node} acknowledged ${value}`);
   else writeLine(output, `${response.node} returned ${response.value}`);
 }
 
@@ -321,7 +325,7 @@ $("#source").addEventListener("change", filterLog);
 $("#log").addEventListener("scroll", onScroll);
 new ResizeObserver(scrollToNewest).observe($("#log"));
 $("#nodes").addEventListener("click", clickProgram);
-onSubmit("#partition", ({ groups }) => partition(groups.trim().split(/\s+/).map((group) => group.split(","))));
+onSubmit("#partition", ({ groups }) => partition(groups.trim().replace(/\s*,\s*/g, ",").split(/\s+/).map((group) => group.split(","))));
 onSubmit("#request", sendRequest);
 onSubmit("#workload", ({ workload, clients, rate_per_s }) =>
   command("workload", { workload, clients: Number(clients), rate_per_s: Number(rate_per_s) }));
