@@ -61,7 +61,7 @@ class Client:
         return self.call(Put(key, value))
 
     def get(self, key: str, *, consistent: bool = False) -> Operation:
-        """Read `key`. The operation's `value` is None if the key is absent, and also if the read has failed.
+        """Read `key`. The operation's `value` is None if the key is absent, and raises if the read has failed.
 
         By default the result may be stale. With `consistent`, the read is linearizable: it must reflect every write
         that was acknowledged before it.

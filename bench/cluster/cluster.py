@@ -29,7 +29,7 @@ from bench.cluster.recovery.service_probes import RetriedCall, healthy_for_s
 from bench.cluster.restarts import await_restarted
 from bench.core.capabilities import CAPABILITIES
 from bench.core.errors import NoSuchNodeError, WaitTimeoutError
-from bench.core.operations import Access, Invoke, Operation, Request, Transfer
+from bench.core.operations import Access, FailedRequestError, Invoke, Operation, Request, Transfer
 from bench.core.status import NodeStatus, elected_leader, leader_among
 from bench.core.text.phrases import describe_blockers
 from bench.core.timeline import KeysShared, RecordingBegan, Remark
@@ -814,8 +814,9 @@ class Cluster:
             return None
         while True:
             polled_s = backend.clock.awake_s
-            if results := _poll(until):
-                return results[0]
+            with contextlib.suppress(FailedRequestError):
+                if results := _poll(until):
+                    return results[0]
             if polled_s >= deadline_s:
                 return None
             # Pause for longer after a slow poll, so that polling does not starve the nodes of CPU.
@@ -832,11 +833,27 @@ class Cluster:
         After `timeout_s`, raise a `WaitTimeoutError` with `what` and the nodes' statuses. The time counts from when
         restarted nodes should be up, and the timeout scale of the system and of the run multiplies it. For an exact
         limit, assert the result of `wait`. A node's crash ends the wait with NodeCrashedError, except in a round, which
-        restarts the node.
+        restarts the node. A condition that uses the `value` of a failed request does not hold yet.
         """
         self.injector.keep_on_failure.run_deferred()
         timeout_s = self.default_timeout_s if timeout_s is None else timeout_s
-        return self._wait_until(lambda: _poll(condition), what, timeout_s)[0]
+        last_failure: FailedRequestError | None = None
+
+        def poll() -> list[T]:
+            nonlocal last_failure
+            last_failure = None
+            try:
+                return _poll(condition)
+            except FailedRequestError as failure:
+                last_failure = failure
+                return []
+
+        try:
+            return self._wait_until(poll, what, timeout_s)[0]
+        except WaitTimeoutError as error:
+            if last_failure:
+                error.args = (f"{error}\n  the last request was {last_failure.operation!r}",)
+            raise
 
     def _wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float) -> T:
         return self.backend.wait_until(condition, what, timeout_s)

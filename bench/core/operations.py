@@ -255,14 +255,12 @@ class WriteAttempt(NamedTuple):
     invoked_s: float
 
 
-class _NoValue:
-    """The value of a failed read. It raises nothing, because a test may poll a node until it returns a value."""
+class FailedRequestError(UserError):
+    """A test used the result of a request that has failed. In a wait's condition, this means "not yet"."""
 
-    def __bool__(self) -> bool:
-        return False
-
-    def __repr__(self) -> str:
-        return "<no value: the read failed>"
+    def __init__(self, operation: Operation) -> None:
+        super().__init__(f"cannot use the result of {operation!r}: the request did not succeed; test its `.ok` first")
+        self.operation = operation
 
 
 class Operation(msgspec.Struct, frozen=True, gc=False):
@@ -332,20 +330,26 @@ class Operation(msgspec.Struct, frozen=True, gc=False):
     def value(self) -> Any:
         """The result as JSON, such as the value that a read returned, which is None for an absent key.
 
-        A read that is not `ok` has a placeholder that equals nothing, so ``assert read.value is None`` fails.
+        Raises UserError unless the operation is `ok`, so no assertion about the value holds on a dead node. A wait
+        treats that error as a condition that does not hold yet.
         """
-        if not self.ok and self.request.access in (Access.STALE_READ, Access.LINEARIZABLE_READ):
-            return _NoValue()
+        if not self.ok:
+            raise FailedRequestError(self)
         return self.response.result
 
     @property
     def values(self) -> Mapping[str, Any]:
-        """The result if it is a mapping, as that of a batch read is; otherwise empty."""
-        return self.response.result if isinstance(self.response.result, Mapping) else {}
+        """The result if it is a mapping, as that of a batch read is; otherwise empty. Raises as `value` does."""
+        return self.value if isinstance(self.value, Mapping) else {}
 
     @property
     def modify_index(self) -> int | None:
-        """The log index of the write, of the value read, or of the value that caused a refusal. None if unreported."""
+        """The log index of the write, of the value read, or of the value that caused a refusal. None if unreported.
+
+        Raises UserError unless the operation `is_final`.
+        """
+        if not self.is_final:
+            raise FailedRequestError(self)
         return self.response.modify_index
 
     @property

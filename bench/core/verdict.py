@@ -206,7 +206,7 @@ class CheckResult:
             self,
             operations=cite(operations),
             nodes=tuple(dict.fromkeys(operation.node for operation in reversed(operations))),
-            indexes=tuple(operation.modify_index for operation in operations if operation.modify_index),
+            indexes=tuple(op.response.modify_index for op in operations if op.response.modify_index),
             objects=operations[-1].request.objects if operations else (),
         )
 

@@ -17,7 +17,7 @@ from bench.core.errors import (
     ViolationError,
     WaitTimeoutError,
 )
-from bench.core.operations import Outcome
+from bench.core.operations import FailedRequestError, Outcome
 from bench.core.text import event_listing
 from bench.core.timeline import PortTaken, ScenarioFailed, select
 from bench.core.user_code.timeouts import TimeLimitError
@@ -81,6 +81,8 @@ def classify(error: BaseException, phase: Phase, cluster: Cluster, manifest: Man
         case UnsupportedError() if is_test:
             return CheckResult(OUTCOME, Verdict.SKIPPED, str(error))
         case AssertionError() if phase in (Phase.TEST, Phase.RECOVERY) and is_raised_by_user(error):
+            return _failed(cluster, error)
+        case FailedRequestError() if is_test and manifest.kind is RunKind.TEST:  # The test expected a response.
             return _failed(cluster, error)
         case DidNotStartError() if any(select(cluster.timeline, PortTaken)):  # That is not the system's fault.
             return _error(cluster, error)

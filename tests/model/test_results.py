@@ -225,7 +225,7 @@ def test_the_data_is_read_again_after_a_pause_that_may_have_caused_an_election(t
 
     evidence = run_register(tmp_path, scenario, "", SHORT_TIMEOUTS).stored.evidence()
     resumed_s = max(majority.at_s for majority in evidence.records(BareMajority))
-    assert any(op.value == "1" for op in evidence.history if op.invoked_s >= resumed_s)
+    assert any(op.ok and op.value == "1" for op in evidence.history if op.invoked_s >= resumed_s)
 
 
 def test_a_store_that_needs_every_node_passes_with_the_advised_key(tmp_path: Path) -> None:

@@ -53,7 +53,7 @@ def _as_call(op: Operation) -> Call:
         op.invoked_s,
         op.completed_s,
         known=known,
-        version=op.modify_index,
+        version=op.response.modify_index,
         source=op,
     )
 

@@ -63,10 +63,10 @@ def register(client: int, rng: Random) -> OpGenerator:
         key = f"r{rng.randrange(2)}"
         if chance < 0.3:
             written = yield Put(key, _unique_value(client, count, rng))
-            indexes[key] = written.modify_index or 0
+            indexes[key] = written.response.modify_index or 0
         elif chance < 0.5:
             written = yield Cas(key, _unique_value(client, count, rng), indexes.get(key, 0))
-            indexes[key] = written.modify_index or 0
+            indexes[key] = written.response.modify_index or 0
         else:
             yield Get(key, _strong_freshness(rng))
 
@@ -121,7 +121,7 @@ def _read_modify_write(client: int, rng: Random, kind: str, change: Callable[[st
             known[key] = written.request.value, written.modify_index
         elif written.reason == MISMATCH and written.modify_index != 0:
             read = yield Get(key, Freshness.LINEARIZABLE)
-            current_index = written.modify_index or read.modify_index
+            current_index = written.response.modify_index or read.response.modify_index
             if read.outcome is Outcome.OK and current_index:
                 known[key] = read.value or "", current_index
 
@@ -167,10 +167,10 @@ def mixed(client: int, rng: Random) -> OpGenerator:
         value = _unique_value(client, count, rng)
         if chance < 0.25:
             written = yield Put(key, value)
-            indexes[key] = written.modify_index or 0
+            indexes[key] = written.response.modify_index or 0
         elif chance < 0.45:
             written = yield Cas(key, value, indexes.get(key, 0))
-            indexes[key] = written.modify_index or 0
+            indexes[key] = written.response.modify_index or 0
         elif chance < 0.5:
             yield Delete(key)
             indexes[key] = 0
@@ -192,7 +192,7 @@ def mixed(client: int, rng: Random) -> OpGenerator:
 def _set_batch(batch: Sequence[str], value: str, indexes: dict[str, int], *, conditional: bool) -> OpGenerator:
     items = tuple(Item(key, value, indexes.get(key, 0) if conditional else None) for key in batch)
     operation = yield SetAll(items)
-    indexes.update(dict.fromkeys(batch, operation.modify_index or 0))
+    indexes.update(dict.fromkeys(batch, operation.response.modify_index or 0))
 
 
 def _strong_freshness(rng: Random) -> Freshness:

@@ -258,8 +258,9 @@ def split_by_key(operation: Operation) -> Iterator[Operation]:
             for item in items:
                 yield msgspec.structs.replace(operation, request=_single_key_write(item))
         case GetAll(keys=keys):
+            values = operation.values if operation.ok else {}
             for key in keys:
-                response = operation.response._replace(result=operation.values.get(key))
+                response = operation.response._replace(result=values.get(key))
                 yield msgspec.structs.replace(operation, request=Get(key), response=response)
 
 

@@ -317,15 +317,25 @@ def test_each_asyncio_task_records_as_a_client_of_its_own() -> None:
         assert len({operation.client for operation in cluster.history}) == 2
 
 
-def test_a_failed_read_is_not_taken_for_an_absent_key() -> None:
+@pytest.mark.parametrize("result", ["value", "values", "modify_index"])
+def test_a_failed_request_has_no_result(result: str) -> None:
     with SimulatedCluster(plan(3)) as cluster:
         client = cluster.client("leader")
-        assert client.get("price").value is None
+        assert not getattr(client.get("price"), result)
         cluster.kill("leader")
-        value = client.get("price").value
-        assert value is not None
-        assert not value
-        assert value != client.get("price").value
+        for failed in (client.get("price"), client.get_all(["price"]), client.put("price", "10")):
+            with pytest.raises(UserError, match=r"test its `\.ok`"):
+                getattr(failed, result)
+
+
+def test_a_wait_continues_after_a_failed_read() -> None:
+    with SimulatedCluster(plan(3)) as cluster:
+        client = cluster.client(cluster.kill("n3"))
+        assert not cluster.wait(1, until=lambda: client.get("price").value is not None)
+        with pytest.raises(UserError, match=r"(?s)timed out.*the last request was .* to n3"):
+            cluster.wait_until(lambda: client.get("price").value is None, timeout_s=1)
+        cluster.start("n3", wait=False)
+        cluster.wait_until(lambda: client.get("price").value is None)
 
 
 def test_retried_requests_give_up_after_their_timeout() -> None:
