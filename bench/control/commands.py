@@ -91,7 +91,7 @@ class Commands:
         cluster = self._cluster
         links = self._backend.links
         since_s = cluster.now_s
-        statuses = cluster.statuses()
+        statuses = cluster.backend.statuses()
         self._backend.state.record_views(statuses.values(), since_s)
         shards = shard_leaders(self._backend)
         members = _reported_members(statuses.values())
