@@ -9,7 +9,7 @@ A pytest test needs no import, because the fixture `cluster` is a `Cluster`. Sta
 * Faults, for `Cluster.inject` and `Cluster.begin`: `Kill`, `Pause`, `SlowDisk`, `Cut` and the others, and `Trigger`.
 * Links: `Link`, `CLIENT`, `Mode`, and the sets of links from `peer_links` and `cuts`.
 * Requests, for `Cluster.send`: `Put`, `Get`, `Delete`, `Join`, `Leave`, `Transfer` and `Perform`. Their result is an
-  `Operation` with an `Outcome`.
+  `Operation` with an `Outcome`. A `Get` has a `Freshness`.
 * What nodes report and do: `NodeStatus` and `FileSyscall`.
 * Errors: `UserError`, and its subclasses `WaitTimeoutError`, `DidNotStartError`, `NoSuchNodeError` and
   `UnsupportedError`.
@@ -33,7 +33,7 @@ from bench.core.verdict import CheckResult, Verdict
 from bench.core.violation import FailureSignature, Precondition, StoredViolation
 from bench.core.workload import Rate
 from bench.workloads.custom import linearizable_as
-from bench.workloads.key_value.requests import Delete, Get, Put
+from bench.workloads.key_value.requests import Delete, Freshness, Get, Put
 from faults import cuts
 from faults.disk.file_syscalls import FileSyscall
 from faults.errors import UserError
@@ -82,6 +82,7 @@ __all__ = [
     "FailedFsync",
     "FailureSignature",
     "FileSyscall",
+    "Freshness",
     "FullDisk",
     "Get",
     "Join",

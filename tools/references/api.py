@@ -25,7 +25,6 @@ from bench.cluster.backend.protocol import ClientGroup, Monitor
 from bench.cluster.client import Client, Recorded
 from bench.cluster.network import Network
 from bench.core.operations import Request
-from bench.workloads.key_value.requests import Freshness
 from faults import links
 from faults.kinds import Fault, NodeFault
 from faults.kinds.links import OnLinks
@@ -44,7 +43,6 @@ UNEXPORTED: list[type] = [
     Client,
     ClientGroup,
     Fault,
-    Freshness,
     Monitor,
     Network,
     NodeFault,

@@ -120,8 +120,8 @@ class Cas(WriteRequest, frozen=True, gc=False):
 
     Example::
 
-        read = client.call(Get("counter", Freshness.LINEARIZABLE))
-        client.call(Cas("counter", str(int(read.value) + 1), read.modify_index))
+        read = client.get("counter", consistent=True)
+        client.cas("counter", str(int(read.value) + 1), read.modify_index)
     """
 
     function: ClassVar[str] = "cas"

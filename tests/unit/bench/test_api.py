@@ -1,6 +1,7 @@
 """The public API: what it exports, its docstrings, and that the built-in tests need nothing else."""
 
 import ast
+import builtins
 import inspect
 import re
 from pathlib import Path
@@ -35,6 +36,12 @@ def test_each_exported_class_function_and_method_has_a_docstring() -> None:
     for kind in (api.Cluster, api.RoundContext, Client, Load, Network):
         exported |= {f"{kind.__name__}.{name}": verb for name, verb in verbs_of(kind).items()}
     assert [name for name, member in exported.items() if not member.__doc__] == []
+
+
+def test_the_examples_of_the_reference_use_only_exported_classes() -> None:
+    examples = "".join(re.findall(r"(?s)```python\n(.*?)```", PAGES["docs/reference/api.md"]))
+    used = set(re.findall(r'(?<![\w."])([A-Z]\w+)[.(]', examples))
+    assert used - {*api.__all__, *vars(builtins)} == set()
 
 
 def test_no_verb_exists_twice() -> None:
