@@ -257,6 +257,8 @@ def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, None, None]:
         run.item_in_teardown = item
     try:
         yield
+        for run in _runs_around(item):
+            run.after_teardown()
     finally:
         for owner in item.listchain():
             if END_SHARED in owner.stash and any(run.has_ended for run in owner.stash.get(RUNS, [])):

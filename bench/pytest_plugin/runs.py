@@ -206,6 +206,11 @@ class ClusterRun:
             if isinstance(error, UnsupportedError):
                 raise error
 
+    def after_teardown(self) -> None:
+        """Report a ``with`` that a fixture's teardown has left out, which would otherwise fail the next test."""
+        with as_test_outcome():
+            self.cluster.injector.check_blocks()
+
     def _conclude(self, item: pytest.Item, error: BaseException | None) -> None:
         session = self._session
         outcome = session.end_test(error or self._subtest_error)

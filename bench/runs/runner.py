@@ -385,6 +385,10 @@ class Session:
         if thread_error := self._backend.take_thread_error():  # The test's assertions lack that thread's requests.
             error = self._backend.state.violation or thread_error
         if error is not None:
+            try:
+                self._cluster.injector.check_blocks()
+            except UserError as misuse:  # It may be the cause of the failure.
+                error.add_note(str(misuse))
             return self._add_error(error, Phase.TEST)
         with self._phase(Phase.TEST):
             self._confirm_success()
