@@ -235,10 +235,20 @@ def _runs_around(item: pytest.Item) -> list[ClusterRun]:
     return [run for owner in item.listchain() for run in owner.stash.get(RUNS, [])]
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_fixture_setup(request: pytest.FixtureRequest) -> Generator[None, object, object]:
+    with ExitStack() as watches:
+        if request.scope != "function":
+            for run in _runs_around(request.node):
+                watches.enter_context(run.watching_fixture(str(request.fixturename)))
+        return (yield)
+
+
 @pytest.hookimpl(trylast=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     for run in _runs_of(item):
         run.before_test(item)
+        run.check_fixtures(_fixtures_of(item))
 
 
 @pytest.hookimpl(wrapper=True)

@@ -126,6 +126,8 @@ class ClusterRun:
         """The `_identity` of each failure and warning so far, which the stop must not repeat."""
         self._reported_waivers = Counter[str]()
         self._subtest_error: BaseException | None = None
+        self._left_by_fixture: dict[str, list[str]] = {}
+        """The faults, applications and clients that each fixture of a class or module has left running."""
         self._exits = contextlib.ExitStack()
         self.item_in_teardown: pytest.Item | None = None
         """The test that gets any new result of the stop. None if pytest is interrupted before a test is checked."""
@@ -191,6 +193,31 @@ class ClusterRun:
                 needs = convert(marker.kwargs.get("needs", ()), Sequence[str], "needs", MARKER)
                 check_needs(item.name, needs)
                 self.cluster.backend.state.require(*needs)
+
+    @contextlib.contextmanager
+    def watching_fixture(self, name: str) -> Iterator[None]:
+        """Note what the setup of a fixture for several tests leaves running, for `check_fixtures`."""
+        before = self._ending_with_test()
+        yield
+        self._left_by_fixture[name] = [phrase for phrase in self._ending_with_test() if phrase not in before]
+
+    def _ending_with_test(self) -> list[str]:
+        """Return a phrase for each fault, application and group of clients that the next recovery phase ends."""
+        cluster = self.cluster
+        processes = cluster.backend.processes
+        active = [injection.fault for injection in cluster.injector.active() if not injection.fault.IS_INSTANT]
+        phrases = [f"a fault ({fault.phrase})" for fault in (*active, *cluster.armed())]
+        phrases += [f"the application {name}" for name in processes.applications if processes.exists(name)]
+        phrases += ["background clients" for group in cluster.background_clients if group.is_running]
+        return phrases
+
+    def check_fixtures(self, names: Sequence[str]) -> None:
+        """Fail a test if one of its fixtures would lose a fault or an application after the first test."""
+        for name in names:
+            if left := self._left_by_fixture.get(name):
+                problem = f"the fixture {name} cannot keep {left[0]} for several tests"
+                reason = "each test ends all faults, applications and clients"
+                pytest.fail(f"{problem}: {reason}; give that fixture function scope", pytrace=False)
 
     def after_subtest(self, error: BaseException | None) -> None:
         """Keep the error of the first failed subtest, which becomes the outcome of a test that raises none itself."""

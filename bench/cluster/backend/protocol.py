@@ -63,6 +63,11 @@ class ClientGroup(abc.ABC):
         On a live cluster, it re-raises the exception that ended a client.
         """
 
+    @property
+    def is_running(self) -> bool:
+        """Whether a client may send further requests."""
+        return not self._stopping.is_set() and not all(client.has_ended for client in self._clients)
+
     def keeps_sending(self, access: Access) -> bool:
         """Return whether more requests of this kind, such as writes, are likely: a running client has completed one."""
         running = (client for client in self._clients if not client.has_ended)

@@ -23,3 +23,27 @@ def test_correct(shared_cluster): pass
     result = run(pytester, tests)
     result.assert_outcomes(failed=1, errors=1, passed=2)
     result.stdout.fnmatch_lines(["*teardown of test_teardown*", "run_clients*`with`*", "*test_fails*", "E*`with`*"])
+
+
+@pytest.mark.parametrize("block", ['network.isolated("n1")', "run_clients()"])
+@pytest.mark.parametrize(("scope", "outcome"), [("module", "errors"), ("class", "errors"), ("function", "passed")])
+def test_a_fixture_cannot_keep_a_fault_for_several_tests(
+    pytester: pytest.Pytester, block: str, scope: str, outcome: str
+) -> None:
+    tests = f"""
+@pytest.fixture(scope="module")
+def restarted(shared_cluster):
+    shared_cluster.restart("n2")
+
+@pytest.fixture(scope="{scope}")
+def disturbed(shared_cluster, restarted):
+    with shared_cluster.{block}:
+        yield
+
+@pytest.mark.parametrize("price", ["1", "2"])
+def test_it(shared_cluster, disturbed, price):
+    shared_cluster.put("price", price)
+"""
+    result = run(pytester, tests)
+    assert result.parseoutcomes()[outcome] == 2
+    assert ("the fixture disturbed cannot keep" in result.stdout.str()) == (outcome == "errors")
