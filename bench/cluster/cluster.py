@@ -446,18 +446,22 @@ class Cluster:
         names = [nodes] if isinstance(nodes, str) else self.injector.name_followers(nodes)
         return tuple(dict.fromkeys(map(self._resolve_program, names)))
 
-    def _resolve_alive(self, nodes: Sequence[str]) -> tuple[str, ...]:
+    def _resolve_alive(self, nodes: Sequence[str], *, may_be_finished: bool = True) -> tuple[str, ...]:
+        processes = self.backend.processes
         names = self._resolve_programs(nodes)
         if not names:
             raise UserError("the list of nodes is empty; name at least one")
         for name in names:
-            if not self.backend.processes.exists(name):
+            # A fixture may stop its application, although the recovery phase has already done so.
+            is_finished = name in processes.applications and processes.applications[name].is_finished
+            if not processes.exists(name) and not (is_finished and may_be_finished):
                 raise NoSuchNodeError(f'{name} is down; start it with cluster.start("{name}")')
         return names
 
     def _begin_on(self, nodes: Nodes, kind: type[Kill | Shutdown | PowerLoss | Pause]) -> Nodes:
-        names = self._resolve_alive(nodes)
-        self.begin(kind(names))
+        names = self._resolve_alive(nodes, may_be_finished=kind is not Pause)
+        if alive := tuple(name for name in names if name in self.nodes or self.backend.processes.exists(name)):
+            self.begin(kind(alive))
         return name_or_list(nodes, names)
 
     # Requests that are retried until a leader serves them

@@ -43,6 +43,9 @@ class Launch(NamedTuple):
 class RunningProgram(Protocol):
     """The process of an application or a node, across all its restarts."""
 
+    is_finished: bool
+    """Whether the test of an application is over, so that it must not start again. Always false for a node."""
+
     @property
     def pid(self) -> int | None: ...
 

@@ -56,8 +56,6 @@ class LiveApplication(LiveProgram):
         self._exit_code: int | None = None
         self._failure = ""
         """The error message for an unexpected non-zero exit, until `check` raises it."""
-        self.is_finished = False
-        """Whether the test is over, so that the application must not start again."""
         self._has_stopped_at_exec = False
 
     def lines(self) -> Sequence[str]:

@@ -21,6 +21,7 @@ class LiveProgram:
 
     def __init__(self, name: str, cluster: LiveState, faults: ActiveFaults[str, NodeState]) -> None:
         self.name = name
+        self.is_finished = False
         self._cluster = cluster
         self._timeline = cluster.timeline
         self._faults = faults
