@@ -187,8 +187,8 @@ class ClusterRun:
         """Skip the test if the cluster lacks a capability that its marker needs."""
         self.item_in_teardown = None
         self._subtest_error = None
-        self._session.watch()
         with as_test_outcome():
+            self._session.begin_test()
             for marker in item.iter_markers("cluster"):
                 needs = convert(marker.kwargs.get("needs", ()), Sequence[str], "needs", MARKER)
                 check_needs(item.name, needs)

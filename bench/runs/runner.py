@@ -20,6 +20,7 @@ from bench.checkers.preconditions import why_unmet
 from bench.checkers.stalls import failover_s
 from bench.cluster.backend import fail_fast
 from bench.cluster.cluster import Cluster
+from bench.cluster.earlier_keys import release_earlier_keys
 from bench.cluster.recovery.checklist import finished_recovery
 from bench.cluster.recovery.phase import RecoveryPhase
 from bench.cluster.recovery.probes import lacks_leader
@@ -321,12 +322,12 @@ class Session:
     def _start_fail_fast(self) -> None:
         spec = self._spec
         backend = self._backend
-        self.watch()
+        self._watch()
         if spec.manifest.backend == "live" and (spec.announce or spec.is_wanted or self._keeps_faults):
             self._running.enter_context(backend.repeating(fail_fast.POLL_S, backend.fail_fast.check_if_due))
         self._running.callback(backend.fail_fast.stop)
 
-    def watch(self) -> None:
+    def _watch(self) -> None:
         """Look for violations while the next test runs."""
         policy = fail_fast.FailFastPolicy(
             self._find_violations, self._stops_run, self._announce, self._shortens_recovery, self._keeps_faults
@@ -378,6 +379,12 @@ class Session:
         with self._phase(Phase.TEST):
             test(self._cluster)
             self._confirm_success()
+
+    def begin_test(self) -> None:
+        """Prepare for a test that runs elsewhere, as under pytest, once its fixtures are set up."""
+        if self._checked_outcomes:
+            release_earlier_keys(self._cluster, self._checked_until_s)
+        self._watch()
 
     def end_test(self, error: BaseException | None = None) -> CheckResult:
         """Record and return the outcome of a test run elsewhere, as by pytest. `error` is its exception, if any."""

@@ -114,8 +114,12 @@ class ClusterState:
     def name_keys(self, request: Request) -> None:
         """Note that the test chose the request's keys, and not a workload, so that its own clients may use them too."""
         request.validate()
+        self.expose_keys(request.objects)
+
+    def expose_keys(self, keys: Collection[str]) -> None:
+        """Note that the test's own clients, if it has any, may change these keys."""
         with self._keys_lock:
-            new = set(request.objects) - self._named_keys
+            new = set(keys) - self._named_keys
             self._named_keys |= new
             if new and self._has_other_client:
                 self.timeline.record(KeysExposed(self.now_s, tuple(sorted(new))))

@@ -1,10 +1,13 @@
 """Fixtures and options of pytest that must not change a test's result, on real processes."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from pathlib import Path
 
 import pytest
 
 from bench.api import Cluster, Process
+from tests.live.terminal import final_output, terminal_in
+from tests.marks import needs_program
 
 pytestmark = [pytest.mark.usefixtures("interceptor"), pytest.mark.cluster(nodes=1)]
 
@@ -19,3 +22,41 @@ def app(cluster: Cluster) -> Iterator[Process]:
 
 def test_a_fixture_may_stop_its_application(app: Process) -> None:
     app.wait_for_line("up")
+
+
+@pytest.fixture
+def run_pytest(tmp_path: Path, toxiproxy: Path) -> Callable[..., str]:
+    def run(tests: str, *options: str) -> str:
+        (tmp_path / "test_it.py").write_text(f"import pytest\n{tests}")
+        with terminal_in(tmp_path, toxiproxy) as terminal:
+            return final_output(terminal.start("pytest", "-p", "bench.pytest_plugin", *options, input="continue\n"))
+
+    return run
+
+
+@needs_program("redis-server")
+def test_a_fixture_may_empty_the_database_without_hiding_a_later_loss(run_pytest: Callable[..., str]) -> None:
+    tests = """
+import redis
+pytestmark = pytest.mark.cluster(system="redis", nodes=1)
+
+@pytest.fixture
+def db(shared_cluster):
+    db = redis.Redis(*shared_cluster.client_address("n1"))
+    db.flushall()
+    return db
+
+@pytest.mark.parametrize("key", ["a", "b", "a"])
+def test_writes(shared_cluster, db, key):
+    shared_cluster.put(key, "1")
+    with shared_cluster.run_clients("plain"):
+        shared_cluster.wait_for_writes(10)
+
+def test_loses(shared_cluster, db):
+    with shared_cluster.run_clients():
+        shared_cluster.wait_for_writes()
+    db.flushall()
+"""
+    output = run_pytest(tests)
+    assert "1 failed, 3 passed" in output, output
+    assert "test_loses - Failed: INVALID" in output, output

@@ -1,0 +1,49 @@
+"""The keys of a shared cluster's earlier tests, which a fixture may delete with a client of its own.
+
+Each was read back after its test. It is checked again after later tests, unless the database was emptied in between.
+"""
+
+import math
+
+from bench.cluster.cluster import Cluster
+from bench.core.analysis.other_clients import unrecorded_writes
+from bench.core.operations import Access, Outcome, Response
+from bench.core.timeline import FaultBegan, Stopped
+from bench.workloads.key_value.requests import DeleteAll, Item
+
+OWN_PREFIXES = ("end-", "probe-")
+"""The keys that the recovery phase and the probes write, each only once."""
+
+
+def release_earlier_keys(cluster: Cluster, ended_s: float) -> None:
+    """Allow for a fixture that has emptied the database since `ended_s`, when the previous test was checked."""
+    evidence = cluster.backend.evidence()
+    unrecorded = unrecorded_writes(evidence)
+    if math.isinf(unrecorded.undeclared_s) or not cluster.supports("put"):  # No other client changes these keys.
+        return
+    writes = [op for op in evidence.history if op.request.access is Access.WRITE]
+    rewritten = {key for op in writes if op.invoked_s > ended_s for key in op.request.objects}
+    earlier = [op for op in writes if op.invoked_s <= ended_s]
+    keys = {key for op in earlier for key in op.request.objects if not unrecorded.shared_patterns(key)}
+    own = {key for key in keys if key.startswith(OWN_PREFIXES)}
+    if own:
+        cluster.share_keys(*sorted(own))
+    cluster.backend.state.expose_keys(keys - own)
+
+    others = keys - own - rewritten
+    acknowledged = [key for op in earlier if op.ok for key in op.request.objects if key in own]
+    # After a fault, the system itself may have lost the data.
+    was_disturbed = any(
+        isinstance(record, FaultBegan | Stopped) and record.at_s > ended_s for record in evidence.timeline
+    )
+    if others and acknowledged and not was_disturbed and cluster.read_newest(acknowledged[-1]) is None:
+        _record_deletions(cluster, sorted(others))
+
+
+def _record_deletions(cluster: Cluster, keys: list[str]) -> None:
+    cluster.annotate("a fixture emptied the database")
+    client = next(cluster.backend.client_numbers)
+    node = cluster.history.writes[-1].node
+    for key in keys:
+        number = cluster.history.invoked(client, node, DeleteAll((Item(key),)), cluster.now_s)
+        cluster.history.completed(number, Response(Outcome.OK), cluster.now_s)
