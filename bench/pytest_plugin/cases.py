@@ -151,8 +151,8 @@ def _body(
 
 
 def _keeps_cluster(config: pytest.Config, backend: str) -> bool:
-    """Return whether to leave a failed live cluster running for inspection, as with --cluster-keep or --pdb."""
-    return backend == "live" and (config.stash[OPTIONS].keep or config.getoption("usepdb"))
+    """Return whether to leave a failed live cluster running for inspection, as with --cluster-keep."""
+    return backend == "live" and config.stash[OPTIONS].keep
 
 
 def _replay(item: pytest.Item, case: Case, backend: str, needed_round: str = "", **options: Any) -> None:

@@ -131,7 +131,8 @@ class ClusterRun:
         self._exits = contextlib.ExitStack()
         self.item_in_teardown: pytest.Item | None = None
         """The test that gets any new result of the stop. None if pytest is interrupted before a test is checked."""
-        self._is_for_pdb = self._spec.manifest.backend == "live" and owner.config.getoption("usepdb")
+        is_live = self._spec.manifest.backend == "live"
+        self._is_for_pdb = is_live and self._options.keep and owner.config.getoption("usepdb")
         self._keep_cluster = keep_cluster_of(owner.config) if self._options.keep and not self._is_for_pdb else None
 
     @property
@@ -261,7 +262,7 @@ class ClusterRun:
         return self._skip_inconclusive
 
     def _keep_if_failed(self, run: Run) -> None:
-        """With --cluster-keep or --pdb, let the user inspect a failed cluster before any teardown changes it."""
+        """With --cluster-keep, let the user inspect a failed cluster before any teardown changes it."""
         if not (run.verdict.is_failure and (self._keep_cluster or self._is_for_pdb)):
             return
         from bench.control.keep import kept  # Slow to import.

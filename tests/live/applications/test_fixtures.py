@@ -60,3 +60,14 @@ def test_loses(shared_cluster, db):
     output = run_pytest(tests)
     assert "1 failed, 3 passed" in output, output
     assert "test_loses - Failed: INVALID" in output, output
+
+
+def test_with_pdb_an_expected_exception_still_ends_a_fault(run_pytest: Callable[..., str]) -> None:
+    tests = """
+@pytest.mark.cluster(nodes=1)
+def test_it(cluster):
+    with pytest.raises(TimeoutError), cluster.network.isolated("client"):
+        raise TimeoutError
+    assert not cluster.injector.active()
+"""
+    assert "1 passed" in run_pytest(tests, "--pdb")

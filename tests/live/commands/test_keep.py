@@ -1,4 +1,4 @@
-"""`--keep` and `--pdb` stop at a failure with its faults active, and show where the nodes are stuck."""
+"""`--keep` stops at a failure with its faults active, and shows where the nodes are stuck."""
 
 import json
 import re
@@ -107,7 +107,7 @@ def test_at_the_prompt_of_pdb_the_nodes_run_and_the_faults_are_active(terminal: 
         "        assert cluster.read_newest('x') == '2'\n"
     )
     commands = "p cluster.read_newest('x'), len(cluster.injector.active())\ncontinue\n"
-    output = final_output(terminal.start(*PYTEST, "--pdb", "test_prompt.py", input=commands))
+    output = final_output(terminal.start(*PYTEST, "--pdb", "--cluster-keep", "test_prompt.py", input=commands))
     assert "(Pdb) ('1', 1)" in output, output
     assert re.search(r"= 1 failed in ", output), output
     assert list(terminal.folder.glob("runs/*/*/report.html"))
