@@ -14,7 +14,7 @@ from bench.checkers.suspects import OLD_READS
 from bench.core.analysis.periods import appeared_in_recovery, round_of
 from bench.core.evidence import Evidence
 from bench.core.text.events import EventKind
-from bench.core.timeline import RoundEnded
+from bench.core.timeline import FaultBegan, RoundEnded
 from bench.core.verdict import CheckResult, Verdict, signature
 from bench.report import terminal
 from bench.report.causes import Explanation
@@ -23,7 +23,8 @@ from bench.report.log_excerpts import LINES, application_excerpts, node_excerpt,
 from bench.report.run_view import RunView
 from bench.report.stacks import MAX_STACKS, stuck_nodes
 from bench.runs import store
-from bench.runs.outcomes import STOPPED
+from bench.runs.checking import CRASHED, OUTCOME
+from bench.runs.outcomes import STOPPED, TIME_LIMIT
 
 COLUMNS = 120
 ROWS = 25
@@ -77,8 +78,12 @@ def early_brief(folder: Path, evidence: Evidence, result: CheckResult) -> str:
 
 
 def _explanation(view: RunView, results: Sequence[CheckResult]) -> Explanation | None:
-    """Return the events that led to one of `results`, preferably the worst. None if the run has no violation."""
+    """Return the events that led to one of `results`, preferably the worst. None if no event can explain them."""
     if view.explanation is None:
+        # An exception or a hang is how a driver in the test usually fails under a fault.
+        has_raised = results[0].check == OUTCOME and results[0].rule in (CRASHED, TIME_LIMIT)
+        if has_raised and any(view.evidence.records(FaultBegan)):
+            return view.explain(replace(results[0], verdict=Verdict.FAILED))
         return None
     if signature(view.explanation.result) in map(signature, results):
         return view.explanation

@@ -99,13 +99,16 @@ def timeout_fails_test(manifest: Manifest) -> bool:
     return manifest.kind is RunKind.TEST
 
 
-def _failed(cluster: Cluster, error: BaseException) -> CheckResult:
-    # Report when the failure happened, not when the enclosing `with` blocks finished healing.
-    at_s = cluster.now_s
+def _raised_s(cluster: Cluster, error: BaseException) -> float:
+    """Return when the error happened, which is before the enclosing `with` blocks finished healing."""
     last_error = cluster.injector.keep_on_failure.last_error
     if last_error is not None and last_error.__traceback__ is error.__traceback__:  # `without_pytest` copies an error.
-        at_s = max(failure.at_s for failure in select(cluster.timeline, ScenarioFailed))
-    return CheckResult(OUTCOME, Verdict.FAILED, headline(error), at_s, error_details(error))
+        return max(failure.at_s for failure in select(cluster.timeline, ScenarioFailed))
+    return cluster.now_s
+
+
+def _failed(cluster: Cluster, error: BaseException) -> CheckResult:
+    return CheckResult(OUTCOME, Verdict.FAILED, headline(error), _raised_s(cluster, error), error_details(error))
 
 
 def _failed_wait(cluster: Cluster, error: WaitTimeoutError | NodeCrashedError, manifest: Manifest) -> CheckResult:
@@ -132,7 +135,7 @@ def _error(cluster: Cluster, error: BaseException) -> CheckResult:
     reason = f"{location} {summary}".strip()
     if is_own_assertion:
         reason = f"an assertion of the bench failed: {reason}; please report this bug"
-    return CheckResult(OUTCOME, Verdict.ERROR, reason, at_s=cluster.now_s, details=tuple(frames), rule=CRASHED)
+    return CheckResult(OUTCOME, Verdict.ERROR, reason, _raised_s(cluster, error), tuple(frames), rule=CRASHED)
 
 
 def _violation(cluster: Cluster, error: ViolationError) -> CheckResult:

@@ -202,3 +202,10 @@ def test_it(cluster):
     run(pytester, tests)
     (stored,) = store.runs_in(pytester.path / "runs").runs
     assert "n1 ↔ n2, n3</b>, since " in stored.report.read_text(encoding="utf-8")
+
+
+@pytest.mark.parametrize("ending", ["raise ConnectionError", "assert cluster.client('n3').get('x').value is not None"])
+def test_an_exception_is_explained_by_the_faults(pytester: pytest.Pytester, ending: str) -> None:
+    result = run(pytester, f"def test_it(cluster):\n    with cluster.inject(Kill('n3')):\n        {ending}")
+    result.assert_outcomes(failed=1)
+    result.stdout.fnmatch_lines(["events before the failure*", "*n3*killed*"])
