@@ -49,6 +49,10 @@ KEYWORDS = re.compile(
 ERROR = re.compile(r"(?i)\b(fatal|cannot|failed|\w*error|\w*exception)\b")
 CAUSE = re.compile(r"Caused by: |[\w.]+(Error|Exception)(: |$)")
 """The innermost exception of Java or Python says more than the errors that follow it."""
+WRONG_SETTING = re.compile(r"(?i)\b(invalid|unknown|unrecognized|not defined|no such|denied|already in use)\b")
+RUST_PANIC = re.compile(r"(panicked at \S+:)\n")
+"""The first line of a Rust panic, whose message is on the next one."""
+GO_FRAME = re.compile(r"\S+\(.*\)")
 MAX_LAST_LINES = 5
 """The lines at the end of a process's output that may explain its exit. Earlier errors did not stop it."""
 PATH = re.compile(r"(?<!\w)/[^\s\"':,]+")
@@ -152,6 +156,19 @@ def last_error(output: str) -> str:
     errors = [line for line in lines[-MAX_LAST_LINES:] if ERROR.search(message_of(line))]
     errors += [line for line in lines if CAUSE.match(message_of(line))]
     return errors[-1] if errors else ""
+
+
+def startup_error(output: str) -> str:
+    """Return the line that best explains why a program did not start, or "".
+
+    It can be far from the end, above a stack trace or a usage text. Most of their lines are indented.
+    """
+    output = RUST_PANIC.sub(r"\1 ", output)
+    lines = [message_of(line) for line in output.splitlines() if not line.startswith((" ", "\t"))]
+    lines = [line for line in lines if not GO_FRAME.fullmatch(line)]
+    fatal = [line for line in lines if CAUSE.match(line) or _search(PANICS, line)]
+    errors = [line for line in lines if ERROR.search(line) or WRONG_SETTING.search(line)]
+    return (fatal or errors or [""])[-1]
 
 
 def error_pattern(line: str) -> str:

@@ -12,6 +12,7 @@ from bench.backends.live.ports import listening_program
 from bench.backends.live.program import LiveProgram
 from bench.backends.live.state import LiveState
 from bench.backends.live.versions import Footprint
+from bench.checkers.logs import startup_error
 from bench.checkers.majorities import DYING_S
 from bench.core.errors import DidNotStartError
 from bench.core.timeline import (
@@ -116,8 +117,12 @@ class LiveNode(LiveProgram):
             hint = DAEMON_HINT if incarnation.process.exit_code == 0 else ""
             if not hint and not self._cluster.lifecycle.has_been_ready:
                 hint = self._system.why_exited_early(self.plan)
-            why = f": {hint}" if hint else ""
-            raise DidNotStartError(f"{self.name} did not start{why}; last output: {last_lines(incarnation.printed())}")
+            printed = incarnation.printed()
+            reasons = "; ".join(filter(None, (startup_error(printed), hint)))
+            why = f": {reasons}" if reasons else ""
+            raise DidNotStartError(
+                f"{self.name} did not start{why}; last output: {last_lines(printed)}\nits log: {self.log}"
+            )
         is_ready = self.state == "running" and self._system.is_ready(self.plan)
         if is_ready and self._old_footprint:
             self.observe_version()

@@ -5,7 +5,7 @@ import tomllib
 
 import pytest
 
-from bench.checkers.logs import LogPatterns
+from bench.checkers.logs import LogPatterns, startup_error
 from bench.core.expected import Expected
 
 
@@ -82,3 +82,18 @@ def test_lines_that_differ_in_a_uuid_have_one_pattern(words: int) -> None:
     lines = [f"panic: {'word ' * words}{uuid}:1074 failed" for uuid in uuids]
     (pattern,) = {found.pattern for line in lines if (found := LogPatterns().search(line))}
     assert all(re.search(pattern, line) for line in lines)
+
+
+@pytest.mark.parametrize(
+    ("reason", "filler"),
+    [
+        ('Exception in thread "main" java.lang.IllegalStateException: interval', "\tat Log.error(Log.java:3)\n"),
+        ("panic: interval", "main.(*Log).Fatal({0x1, 0x2})\n\t/src/main.go:12\n"),
+        ("thread 'main' panicked at src/main.rs:3:5:\ninterval", "   0: core::error::Error\n"),
+        ("flag provided but not defined: -interval", "  -level string\n    \tinfo or error\n"),
+        ("ERROR bad interval", "INFO stopping\n"),
+    ],
+)
+def test_the_reason_for_a_failed_start_is_found_above_other_lines(reason: str, filler: str) -> None:
+    assert "interval" in startup_error(f"WARN cannot load the cache\n{reason}\n{filler * 30}")
+    assert startup_error(filler) == ""
