@@ -263,6 +263,11 @@ class SyscallInterceptor:
         elif call.name in ADDRESSED_CALLS:
             error = self._handle_addresses(call)
             call.respond(error)
+        elif call.name == "getsockopt":
+            # Java's close reads SO_LINGER, and then half-closes a socket on which it expects no response.
+            if call.arguments[1] == socket.SOL_SOCKET:
+                self._dialled.pop(call.arguments[0], None)
+            call.respond()
         elif call.name == "shutdown":
             self._report_half_close(call)
             call.respond()

@@ -24,6 +24,7 @@ CALLS: Mapping[str, tuple[int, int | None]] = {
     "sendmsg": (46, 211),
     "sendmmsg": (307, 269),
     "shutdown": (48, 210),
+    "getsockopt": (55, 209),
     "fsync": (74, 82),
     "fdatasync": (75, 83),
     "msync": (26, 227),
@@ -341,6 +342,8 @@ def _filter_for(name: str, *, allocations: bool, datagrams: bool) -> list[Instru
         # A filter cannot read the address. MSG_NOSIGNAL marks the writes to streams, which must stay fast.
         exempt = socket.MSG_EOR if datagrams else socket.MSG_NOSIGNAL
         return [_load_argument(2), (JUMP_IF_ANY, 1, 0, exempt), RETURN_NOTIFY, RETURN_ALLOW]
+    if name == "getsockopt":
+        return _notify_if_among(2, [socket.SO_LINGER])
     if name in COMMAND_CONDITIONS:
         return _notify_if_among(1, COMMAND_CONDITIONS[name])
     if name in SIGNAL_CALLS:

@@ -19,6 +19,7 @@ from faults.errors import UserError
 from faults.processes import syscall_probe
 from tests.live.clusters import TOYS, time_out_when, unopened
 from tests.live.network.messenger import MESSENGER, SILENCE_S, Session, call
+from tests.marks import needs_program
 from tests.plans import plan
 from tests.runs import run_test
 
@@ -281,3 +282,19 @@ def test_a_delay_that_an_idle_socket_does_not_meet_is_no_hit(tmp_path: Path) -> 
 
     run = run_messengers(scenario, tmp_path)
     assert "cannot count" in result_of(run, "faults_hit").reason
+
+
+@needs_program("javac")
+@pytest.mark.long
+@pytest.mark.parametrize("method", ["close", "shutdownOutput"])
+def test_an_ordinary_close_in_java_is_no_half_close(method: str, tmp_path: Path) -> None:
+    call = f'new java.net.Socket("127.0.0.1", Integer.parseInt(ports[0])).{method}();'
+    source = tmp_path / "App.java"
+    source.write_text(f"class App {{ public static void main(String[] ports) throws Exception {{ {call} }} }}")
+
+    def scenario(cluster: Cluster) -> None:
+        assert cluster.spawn("app", ["java", source, "{client.port:n1}"]).wait_for_exit() == 0
+
+    run = run_messengers(scenario, tmp_path)
+    assert not run.verdict.is_failure, explain(run.stored)
+    assert any(result.check == "half-close" for result in run.results) is (method == "shutdownOutput")
