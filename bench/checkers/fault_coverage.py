@@ -322,7 +322,7 @@ def _with_attempts(hits: Hits | None, attempts: int, began: FaultBegan) -> Hits:
     if not hits.is_counted or outlasts_its_count:
         return Hits(0, hits.unit, UNCOUNTED, by_chance=True, is_counted=False)
     missed = f"nothing was sent over {faulty} while it was {began.fault.state}, from {began.at_s:.4f}"
-    missed += "; the fault tested nothing, so keep it active until traffic has tried to pass"
+    missed += "; the fault tested nothing, so keep it active until traffic has tried to pass, or choose a link in use"
     return Hits(0, hits.unit, missed, by_chance=True)
 
 
