@@ -14,7 +14,6 @@ from bench.checkers.logs import (
     BUG_LINES,
     FAILED_ASSERTION,
     PROGRAMMING_ERROR,
-    VOLATILE,
     LogPatterns,
     last_error,
     message_of,
@@ -40,6 +39,7 @@ from bench.core.verdict import CheckResult
 from bench.core.workload import KeyState
 from faults.kinds import DamagedFile, DiskLoss, Fault, Pause, SlowDisk
 
+LAST_ERROR = "; its last error: "
 LATE_LINES_S = 1.0
 """The last lines of a process may reach the bench this long after its exit."""
 SIGNALS = {-4: "SIGILL", -6: "SIGABRT", -7: "SIGBUS", -8: "SIGFPE", -9: "SIGKILL", -11: "SIGSEGV"}
@@ -152,11 +152,13 @@ def _disk_error(crash: CrashEvent, evidence: Evidence) -> str:
     error = _recent_disk_error(crash, evidence)
     if error is None or not _stops_in_order(crash, evidence):
         return ""
+    if PROGRAMMING_ERROR.search(crash.last_error):  # The code that handles the disk error has a bug.
+        return ""
     excuse = f"{crash.node} stopped after {error.kind}"
     if not _has_recovered(crash, evidence):
         excuse += ", but no recovery phase has shown that it returns"
     if line := crash.last_error:
-        excuse += f"; its last error: {VOLATILE.sub('#', message_of(line))}"  # Reports count equal excuses.
+        excuse += LAST_ERROR + message_of(line)
     return excuse
 
 

@@ -2,6 +2,7 @@
 
 import math
 import shlex
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -10,6 +11,8 @@ from bench import FUZZER, PROGRAM, option_name
 from bench.checkers import views
 from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.checkers.followers import followers_serve
+from bench.checkers.logs import VOLATILE
+from bench.checkers.waivers import LAST_ERROR
 from bench.cluster.recovery.checklist import ChecklistRow, CheckState, recovery_checks
 from bench.core.analysis.membership import Membership
 from bench.core.analysis.periods import active_faults, down_periods, fault_periods
@@ -281,7 +284,14 @@ def _without_repeats(items: Iterable[CheckResult], system: str) -> list[CheckRes
 
 
 def waivers(counts: Mapping[str, int]) -> list[str]:
-    return [f"waived (not a failure), {times(count)}: {waiver}" for waiver, count in counts.items()]
+    """Return a line for each waiver. Those that quote the same error at different times share the first one's line."""
+    examples: dict[str, str] = {}
+    totals = Counter[str]()
+    for waiver, count in counts.items():
+        excuse, _, error = waiver.partition(LAST_ERROR)
+        example = examples.setdefault(excuse + VOLATILE.sub("#", error), waiver)
+        totals[example] += count
+    return [f"waived (not a failure), {times(count)}: {waiver}" for waiver, count in totals.items()]
 
 
 def result(result: CheckResult, evidence: Evidence | None = None, system: str = "") -> Iterator[str]:

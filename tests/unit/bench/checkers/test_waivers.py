@@ -121,6 +121,9 @@ APPLIES = {
     "failed start: a port is taken": run(PORT_TAKEN, PANIC, EXIT),
 }
 NEAR_MISSES = {
+    "disk error: a bug in its handler": run(
+        *FSYNC, exit_after(f"OSError: {EIO}\nNameError: name 'log' is not defined")
+    ),
     "declared crash: another status": run(EXIT, entry="exit = 2"),
     "declared crash: another error": run(IO_EXIT, entry="exit = 1, log = 'lease'"),
     "declared crash: no error": run(EXIT, entry="exit = 1, log = 'lease'"),
@@ -223,7 +226,7 @@ def test_the_waiver_of_a_disk_error_quotes_the_node_and_admits_an_unchecked_reco
 ) -> None:
     waivers = count_waivers(check(run(*FSYNC, exit_after(f"12:00:01 {EIO}\nbye"), *later)))
 
-    assert waivers == {f"disk error: n1 stopped after failed_fsync{caveat}; its last error: # {EIO}": 1}
+    assert waivers == {f"disk error: n1 stopped after failed_fsync{caveat}; its last error: 12:00:01 {EIO}": 1}
 
 
 def test_a_crash_after_an_undeclared_request_says_how_to_declare_that() -> None:
