@@ -8,12 +8,10 @@ from tests.acceptance.expectations import EXPECTATIONS, PASSES, UNTESTED
 from tests.docs import PAGES
 
 
-@pytest.mark.parametrize("name", SHIPPED)
+@pytest.mark.parametrize("name", sorted(SHIPPED.keys() - UNTESTED))
 def test_the_guide_has_the_tested_versions_and_the_expected_results(name: str) -> None:
     config = load(SystemSpec.parse(name)).config
-    cells = "untested"
-    if name not in UNTESTED:
-        cells = f"{config.tested_version} | {config.oldest_version} | {EXPECTATIONS[name].summary}"
+    cells = f"{config.tested_version} | {config.oldest_version} | {EXPECTATIONS[name].summary}"
     assert f"/shipped/{name}) | {cells} |" in PAGES["docs/guides/your-database.md"]
 
 
