@@ -32,6 +32,7 @@ CAPABILITIES = {
     "linearizable_writes": "writes are linearizable, and only a majority acknowledges them",
     "strong_consistency": "both writes and reads can be linearizable",
     "eventual_consistency": "any read may be stale, but the replicas come to agree",
+    "local_reads": "each node has a copy of all keys, and serves reads from it",
     "deduplication": "a retried write takes effect once",
     "applications": "a program of yours runs beside the nodes, with links of its own",
     "prometheus": "Prometheus monitors the nodes",

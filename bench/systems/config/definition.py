@@ -34,7 +34,7 @@ LAUNCHER = re.compile(r"(ba|da|z)?sh|env|python[\d.]*|java|node|ruby|perl|erl|do
 """Shells and interpreters. Finding one does not prove that the system is installed."""
 SEPARATORS = re.compile(r"""[\s:;,="'`()]+""")
 """The characters that may surround a path in an argument or a shell script, as in ``-cp a.jar:b.jar``."""
-NEEDS_ONE_SHARD = ("one_leader", "identical_nodes", "terms", "applied_index", "damaged_file")
+NEEDS_ONE_SHARD = ("one_leader", "identical_nodes", "terms", "applied_index", "damaged_file", "local_reads")
 NEEDED_ACTIONS = {
     "join": ("adding nodes", ["join", "members", "leader"]),
     "leave": ("removing nodes", ["leave", "members", "leader"]),
@@ -200,6 +200,24 @@ class Definition(SystemDefinition):
         if self.client and action.client:
             return "key" in self.client.parameters[action.client]
         return "key" in fields_in(asdict(action))
+
+    @cached_property
+    def has_local_read(self) -> bool:
+        """Whether the system config has a read that should return a node's own copy, and not the leader's."""
+        if "get_all" in self.functions or self.guarantees.get("served_by") == "own-copy":
+            return True
+        if self.config.get:
+            return bool(self.config.get.local_path)
+        return bool(self.client and "get" in self.functions and not self.client.ignores_argument("get", 2))
+
+    @property
+    def local_read_advice(self) -> str:
+        if self.config.get:
+            path, _, _ = self.config.get.path.partition("?")
+            return f'name a read of the node\'s own copy in [get], such as local_path = "{path}?stale"'
+        return (
+            "let get(db, key, linearizable) begin with a line such as `if not linearizable: return db.read_local(key)`"
+        )
 
     @cached_property
     def chosen_workload(self) -> Workload | None:
@@ -445,7 +463,7 @@ def ruled_out(config: SystemConfig, guarantees: Mapping[str, str]) -> Iterator[t
         need_restart = {*NEEDS_INTERCEPTOR, *STOPS, "upgrades"} - {"kill"}  # A killed node can stay down.
         yield need_restart, "the system config lists restart as unsupported"
     if "leader" in config.unsupported:
-        yield ["terms", "join", "leave", "transfer"], "the system config lists leader as unsupported"
+        yield ["terms", "join", "leave", "transfer", "local_reads"], "the system config lists leader as unsupported"
     yield ["traces"], "it writes no trace, so only black-box checks apply"
     yield ["seeded_bugs"], "only the bundled node has seeded bugs"
     yield ["deduplication"], "the system config does not cover idempotent retries"
@@ -456,6 +474,8 @@ def _find_omission(definition: Definition, need: str) -> MissingCapability | Non
     if need in FUNCTIONS and need not in definition.config.http_requests and need not in definition.functions:
         table = f"[{need}] for HTTP, or " if hasattr(SystemConfig, need) else ""
         return _not_covered(definition, need, f"add {table}a function {need} in a client file")
+    if need == "local_reads" and not definition.has_local_read:
+        return _not_covered(definition, "a read of a node's own copy", definition.local_read_advice)
     if need in NEEDED_KEYS:
         subject, keys, change = NEEDED_KEYS[need]
         if not definition.defined_names.issuperset(keys):

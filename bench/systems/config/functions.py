@@ -75,6 +75,19 @@ class ClientFile:
         if not all(map(inspect.isclass, self.definitely_failed)):
             raise UserError(f"{file}: DEFINITELY_FAILED is not a tuple of classes; write it as (SomeError, OtherError)")
 
+    def ignores_argument(self, function: str, position: int) -> bool:
+        """Return whether the function's code never uses the argument at this position, counted from 0."""
+        code = self.functions[function].__code__
+        if position >= code.co_argcount:  # It is among `*arguments`.
+            return False
+        name = code.co_varnames[position]
+        for instruction in dis.get_instructions(code):
+            # Since Python 3.13, one instruction can load two variables.
+            names = instruction.argval if isinstance(instruction.argval, tuple) else (instruction.argval,)
+            if instruction.opcode in (*dis.haslocal, *dis.hasfree) and name in names:
+                return False
+        return True
+
     def locate(self, function: str) -> str:
         return f"{self.file.name}:{self.functions[function].__code__.co_firstlineno}"
 

@@ -17,7 +17,7 @@ import msgspec
 from jmespath.parser import ParsedResult
 
 from bench.core.errors import UnsupportedError
-from bench.core.operations import AdminRequest, Outcome, Request, Response
+from bench.core.operations import Access, AdminRequest, Outcome, Request, Response
 from bench.core.text.phrases import without_middle
 from bench.systems.config.functions import FunctionConnection
 from bench.systems.config.schema import CasRequest, GetRequest, RequestSpec, SystemConfig, to_jmespath
@@ -44,7 +44,10 @@ def build_request(config: SystemConfig, request: Request) -> HttpRequest:
     texts: dict[str, object] = {"key": getattr(request, "key", ""), "value": getattr(request, "value", "")}
     fields = texts | {f"{name}:base64": b64encode(str(text).encode()).decode() for name, text in texts.items()}
     fields["expected"] = getattr(request, "expected_index", 0)
-    path = fill(template.path, {name: quote(str(value), safe="") for name, value in fields.items()})
+    path = template.path
+    if isinstance(template, GetRequest) and request.access is Access.STALE_READ:
+        path = template.local_path or path
+    path = fill(path, {name: quote(str(value), safe="") for name, value in fields.items()})
     headers = {name: fill(value, fields) for name, value in template.headers.items()}
     body = fill(template.body, fields) if isinstance(template.body, str) else fill_table(template.body, fields)
     return HttpRequest(template.method, path, body, headers)

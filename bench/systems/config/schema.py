@@ -133,6 +133,9 @@ class CasRequest(PutRequest, frozen=True, kw_only=True):
 class GetRequest(RequestSpec, frozen=True, kw_only=True):
     """The request that reads `{key}`. It must return the newest value or fail, on any node."""
 
+    local_path: str = ""
+    """The path of a read from the node's own copy, which may be stale, as in `"/kv/{key}?stale"`. The rest of the
+    request is the same. Without this key, the bench cannot see wrong data on a follower that forwards its reads."""
     value: JsonPath = ""
     """The JSON path of the value in the response. Without this key, the whole body is the value."""
     base64: bool = False

@@ -34,7 +34,7 @@ from bench.systems.stacks.threads import TIMEOUT_S as STACKS_TIMEOUT_S
 from bench.systems.stacks.threads import NoStacksError
 from bench.workloads import supported_workloads
 from bench.workloads.custom import OWN
-from bench.workloads.key_value.requests import Get, Put
+from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults import stalls
 from faults.errors import UserError, require_known
 from faults.host import host
@@ -340,7 +340,7 @@ class ConfiguredSystem(System):
         tls_options = tls.curl_options(node.listen, node.external.host) if tls and templates else []
         commands = [
             curl_command(self._config, node.external, request, tls_options)
-            for request in (Put("greeting", "hello"), Get("greeting"))
+            for request in (Put("greeting", "hello"), Get("greeting", Freshness.LINEARIZABLE))
             if request.function in templates
         ]
         return commands or [f"clients reach {node.name} at {node.external}"]

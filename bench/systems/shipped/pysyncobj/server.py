@@ -32,7 +32,9 @@ def put(key: str) -> str:
 
 @app.get("/kv/<path:key>")
 def get(key: str) -> dict[str, object]:
-    """Read through the log, because a local read may be stale."""
+    """Read through the log, unless the client accepts a stale value."""
+    if "stale" in request.args:
+        return {"value": store.get(key)}
     return {"value": store.setdefault(key, None, sync=True, timeout=10)}
 
 
