@@ -477,6 +477,15 @@ class DigestFailed(NodeRecord, frozen=True):
     reason: str
 
 
+class ReplicasCompared(Record, frozen=True):
+    """The recovery phase has compared the own copies of these `nodes` with the cluster's data, from `since_s` on."""
+
+    since_s: float
+    nodes: tuple[str, ...]
+    skipped: tuple[tuple[str, str], ...] = ()
+    """Each node that could not be compared, with the reason."""
+
+
 class Converged(Record, frozen=True):
     """Proof that these nodes have applied every write that was acknowledged before `since_s`."""
 

@@ -28,6 +28,7 @@ TESTS = [*PYTEST_TESTS, INTERACTIVE]
 VARIANTS = {
     "minimal-forward": "minimal.toml@served_by=all",
     "minimal-redirect": "minimal.toml@served_by=leader",
+    "local-forward": "local.toml",
     "full-forward": "full.toml@served_by=all",
     "full-redirect": "full.toml@served_by=leader",
 }
@@ -41,9 +42,13 @@ MATRIX = {
     "leader_reads_alone": {"minimal-redirect": ["split_brain"], "full-forward": ["split_brain"]},
     "log_not_flushed": {"minimal-forward": ["restart_all"]},
     "no_backtracking": {"minimal-redirect": ["short_partition"], "full-forward": ["short_partition"]},
-    "no_truncation": {"minimal-forward": ["split_brain"], "full-redirect": ["split_brain"]},
+    "no_truncation": {"local-forward": ["split_brain"], "full-redirect": ["split_brain"]},
     "reads_before_first_commit": {"minimal-redirect": ["restart_all"]},
-    "replay_skips_last": {"full-forward": ["restart_all"], "minimal-redirect": ["kill_leader"]},
+    "replay_skips_last": {
+        "local-forward": ["kill_leader"],
+        "full-forward": ["restart_all"],
+        "minimal-redirect": ["kill_leader"],
+    },
     "skips_lost_entries": {"minimal-forward": ["kill_leader"], "full-redirect": ["kill_under_load"]},
     "term_not_saved": {"minimal-forward": ["kill_leader"], "full-redirect": ["restart_all"]},
     "timeout_is_failure": {"full-forward": ["latency"]},
@@ -54,12 +59,13 @@ MATRIX = {
 
 LIMITS = {
     Effect.CONCURRENT_STALE_READ: "A read that overlaps a write may return the old value",
-    Effect.DIVERGED_COPY: "A broken copy can hide behind forwarding",
+    Effect.TRANSIENT_DIVERGENCE: "Only the final state of a copy is compared",
     Effect.REPAIRED: "An election or a restart can repair a node unnoticed",
     Effect.SHORT_OUTAGE: "A short outage looks like an election",
     Effect.TERM_LOST: "A lost term can go unseen",
 }
 """The effects that a green run may have, each with its entry in limits.md."""
+NO_LOCAL_READ = "Without a local read, a broken copy can hide behind forwarding"
 UNDECLARED_REFUSAL = "A refusal counts only if it is declared"
 NO_RECOVERY_PHASE = "An interactive run shows only what its own requests reveal"
 NO_VIOLATION = "no violation found"
@@ -79,7 +85,10 @@ class Run(NamedTuple):
         """Return the documented reason why this run may be green despite the effect, if there is one."""
         if effect is Effect.REFUSED_WRITE and self.variant.startswith("minimal"):
             return UNDECLARED_REFUSAL
-        if effect in (Effect.STUCK_FOLLOWER, Effect.LOST_WRITE) and self.result.verdict == NO_VIOLATION:
+        if effect is Effect.DIVERGED_COPY and self.variant.startswith("minimal"):
+            return NO_LOCAL_READ
+        needs_recovery = effect in (Effect.STUCK_FOLLOWER, Effect.LOST_WRITE, Effect.DIVERGED_COPY)
+        if needs_recovery and self.result.verdict == NO_VIOLATION:
             return NO_RECOVERY_PHASE
         return LIMITS.get(effect)
 
@@ -149,5 +158,5 @@ def test_no_test_misses_a_visible_bug(bug: str, variant: str, tmp_path: Path, re
 
 
 def test_every_reason_for_a_green_run_is_documented() -> None:
-    reasons = [*LIMITS.values(), UNDECLARED_REFUSAL, NO_RECOVERY_PHASE]
+    reasons = [*LIMITS.values(), NO_LOCAL_READ, UNDECLARED_REFUSAL, NO_RECOVERY_PHASE]
     assert [reason for reason in reasons if f"- **{reason}" not in PAGES["docs/reference/limits.md"]] == []

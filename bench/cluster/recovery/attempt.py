@@ -25,9 +25,10 @@ from bench.cluster.recovery.checklist import (
 )
 from bench.cluster.recovery.convergence import Convergence, differing_views, has_converged, running_statuses
 from bench.cluster.recovery.probes import Probes, probe_targets
+from bench.cluster.recovery.replicas import ReplicaComparison
 from bench.core.analysis import views
 from bench.core.errors import WaitTimeoutError
-from bench.core.operations import Join, Request
+from bench.core.operations import Join, Operation, Request
 from bench.core.status import UNKNOWN_ROLE, divergence, lagging, leader_among
 from bench.core.timeline import BareMajority, RecoveryBegan, Stall, StartSuppressed, select
 from bench.core.workload import NextRead, OpGenerator, Rate, Workload, until_done
@@ -113,6 +114,7 @@ class RecoveryAttempt:
             if not rows and has_checked_state:
                 return at_s
             if not rows:
+                self._compare_replicas(checklist)
                 backend.check_final_state()  # It lets the last requests complete, which can open a row again.
                 has_checked_state = True
                 continue
@@ -355,6 +357,15 @@ class RecoveryAttempt:
                 reads.setdefault(node, checklist.unread_by_cluster())
         self._read(reads)
 
+    def _compare_replicas(self, checklist: RecoveryChecklist) -> None:
+        """Read each member's own copy until it agrees with the cluster, or is wrong. Raises StallError if stuck."""
+        if not checklist.replicas or self._began.is_short:
+            return
+        comparison = ReplicaComparison(self._backend, checklist, self._read_keys, self._write, self._timeout_s)
+        for node, problem in comparison.run().items():
+            raise self._stall(problem, [node])
+        self._deadline_s = max(self._deadline_s, self._backend.deadline_s(self._timeout_s))
+
     def _consume(self, subjects: Sequence[str], checklist: RecoveryChecklist) -> None:
         """Make the next final reads of a workload whose reads remove data, such as a queue.
 
@@ -387,12 +398,17 @@ class RecoveryAttempt:
             self._backend.pass_time(self._backend.now_s + POLL_S)
 
     def _read(self, reads: Mapping[str, Sequence[Request]]) -> None:
-        """Send each node the requests in ``reads[node]``, and give up on a node once it serves none of a batch."""
-        if self._workload.next_read is not None:
-            for node, requests in reads.items():
-                for request in requests:
-                    self._read_to_end(node, request, self._workload.next_read)
+        """Send each node the requests in ``reads[node]``."""
+        if self._workload.next_read is None:
+            self._read_keys(reads)
             return
+        for node, requests in reads.items():
+            for request in requests:
+                self._read_to_end(node, request, self._workload.next_read)
+
+    def _read_keys(self, reads: Mapping[str, Sequence[Request]]) -> list[Operation]:
+        """Send the reads in parallel, and return the served ones. Give up on a node once it serves none of a batch."""
+        served: list[Operation] = []
         unsent = {node: iter(requests) for node, requests in reads.items() if requests}
         have_served = set(unsent)
 
@@ -401,6 +417,7 @@ class RecoveryAttempt:
                 operation = yield request
                 if not operation.ok:
                     return
+                served.append(operation)
                 have_served.add(node)
                 if node not in self._have_served_all:
                     self._progress.add((node, msgspec.json.encode(request)))
@@ -412,6 +429,7 @@ class RecoveryAttempt:
                 nodes += [node] * reader_count
             have_served.clear()
             self._run_clients([read_until_refused(node) for node in nodes], nodes)
+        return served
 
     def _read_to_end(self, node: str, request: Request | None, next_read: NextRead) -> None:
         """Page through a log or queue on `node`, until its end, a failed read, or a timeout without new data."""

@@ -1,9 +1,10 @@
 """The table of recovery checks that a run must pass to be VALID. A pure function of the evidence.
 
-Since the last fault, each member must be running, take part in a new write, and serve every
-acknowledged object. All members must list each other, and name one leader. After rounds, all of that follows a restart
-of all nodes. Every client function must have succeeded once, and every round of the case must have been run. The
-recovery phase sends requests until no check is pending, and `recovery_checks_pass` then reports the results.
+Since the last fault, each member must be running, take part in a new write, and serve every acknowledged object,
+and its own copy must have been compared. All members must list each other, and name one leader. After rounds, all of
+that follows a restart of all nodes. Every client function must have succeeded once, and every round of the case must
+have been run. The recovery phase sends requests until no check is pending, and `recovery_checks_pass` then reports the
+results.
 """
 
 import bisect
@@ -52,6 +53,7 @@ class RecoveryCheck(StrEnum):
     RUNNING = "is running"
     WRITE = "takes part in a new write"
     READ = "serves everything"
+    COPY = "has its own copy compared"
     MEMBERS = "agrees on its members"
     LEADER = "agrees on its leader"
     RESTART = "returns from a restart of all nodes"
@@ -121,7 +123,9 @@ class RecoveryChecklist:
         recent = [op for op in _recovery_operations(began, evidence) if op.invoked_s >= self.since_s]
         self._writes = [op for op in recent if workload.write and op.request.access is Access.WRITE]
         not_reads = (Access.ADMIN, Access.WRITE) if workload.write else (Access.ADMIN,)
-        self._reads = [op for op in recent if op.request.access not in not_reads]
+        self.reads = [op for op in recent if op.request.access not in not_reads]
+        for comparison in evidence.records(timeline.ReplicasCompared):  # A node in service may refuse local reads.
+            self.reads = [op for op in self.reads if not comparison.since_s <= op.invoked_s < comparison.at_s]
         serving = (node for node, state in self.membership.items() if state in SERVING_STATES)
         self.servers = [node for node in serving if self._starts[node].has_clients and node not in self._down]
         """The nodes to which the recovery phase sends requests."""
@@ -130,6 +134,7 @@ class RecoveryChecklist:
 
     def rows(self) -> list[ChecklistRow]:
         rows = list(self.service_rows)
+        rows += [ChecklistRow(node, RecoveryCheck.COPY, *self._copy(node)) for node in self.replicas]
         rows += [ChecklistRow(node, RecoveryCheck.RESTART, *self._restart(node)) for node in self.membership.members]
         for node, member_state in self.membership.items():
             if member_state is not MemberState.MEMBER:
@@ -156,6 +161,13 @@ class RecoveryChecklist:
         ]
 
     @cached_property
+    def replicas(self) -> list[str]:
+        """The members whose own copies of the keys are compared. Empty for a single node, and for other workloads."""
+        members = [node for node in self.servers if node in self.membership.members]
+        has_keys = self._workload.read_copy is not None and "workload" not in self._began.lacks
+        return members if has_keys and len(members) > 1 else []
+
+    @cached_property
     def unwritten_shards(self) -> list[str]:
         """One key of each shard that has acknowledged no write in this recovery phase. Empty without shards."""
         written = {key for op in self._writes if op.ok for key in op.request.objects}
@@ -172,7 +184,7 @@ class RecoveryChecklist:
     def unread_by_cluster(self) -> Sequence[Request]:
         """Return the data-verifying reads that no node has served, or else a linearizable read until one succeeds."""
         unread = self.unread(*self.servers) or self._unread_since_pauses
-        has_linearizable = any(op.ok and op.request.access is Access.LINEARIZABLE_READ for op in self._reads)
+        has_linearizable = any(op.ok and op.request.access is Access.LINEARIZABLE_READ for op in self.reads)
         if unread or has_linearizable or self._workload.read is None:
             return unread
         name = next((op.request.objects[0] for op in self._writes if op.ok), "end")
@@ -229,7 +241,7 @@ class RecoveryChecklist:
         if why := self._why_no_read():
             return CheckState.SKIPPED, why
         if unread := self.unread_by_cluster():
-            return _missing_reads(unread, self._reads)
+            return _missing_reads(unread, self.reads)
         return CheckState.MET, "some node served each read"
 
     def _views(self, part: str, compare: Callable[[ViewsPolled, Sequence[str]], Iterable[Disagreement]]) -> Result:
@@ -272,7 +284,7 @@ class RecoveryChecklist:
             return "the system config has no workload"
         if self._workload.reads_consume and self._began.precedes_restart:
             return "the reads would remove the data before the restart of all nodes tests it"
-        if not self._workload.write and not self._reads and not self.unread(*self.servers):
+        if not self._workload.write and not self.reads and not self.unread(*self.servers):
             return f"the workload {self._workload.name} has no final reads"
         return ""
 
@@ -367,7 +379,7 @@ class RecoveryChecklist:
     def _read(self, node: str) -> Result:
         if why := self._why_no_read() or self._why_no_requests(node):
             return CheckState.SKIPPED, why
-        own = [op for op in self._reads if op.node == node]
+        own = [op for op in self.reads if op.node == node]
         unread = self.unread(node)
         if not unread:
             return CheckState.MET, f"served {counted(sum(op.ok for op in own), 'read')}"
@@ -379,6 +391,18 @@ class RecoveryChecklist:
         if refusals and not any(op.request.function == refusals[-1].request.function for op in served):
             detail += ", nor any such read before; " + BY_DESIGN
         return state, detail
+
+    def _copy(self, node: str) -> Result:
+        if self._began.is_short:
+            return CheckState.OMITTED, "the run had already failed"
+        comparisons = list(self._evidence.records(timeline.ReplicasCompared))
+        if comparisons and comparisons[-1].since_s >= self._began.at_s:
+            last = comparisons[-1]
+            if node in last.nodes:
+                return CheckState.MET, f"by {last.at_s:.4f}"
+            if reason := dict(last.skipped).get(node):
+                return CheckState.SKIPPED, reason
+        return CheckState.INCONCLUSIVE, "did not have its own copy compared"
 
     def _restart(self, node: str) -> Result:
         if not any(self._evidence.records(timeline.RoundsPlanned)):
@@ -403,7 +427,7 @@ class RecoveryChecklist:
         is_learner = leader is not None and refused.node in leader.learners
         if refused.response.redirect_to or is_learner or "one_leader" in self._began.lacks:
             return False
-        recent = self._writes if refused in self._writes else self._reads
+        recent = self._writes if refused in self._writes else self.reads
         if any(op.response.redirect_to for op in recent):  # Then a follower in service would redirect too.
             return True
         return followers_serve(refused, self._evidence, self.since_s)
@@ -541,7 +565,9 @@ def _users_workload(began: RecoveryBegan, evidence: Evidence) -> Workload:
     """
     sent = (op.request for op in _recovery_operations(began, evidence))
     reads = list(dict.fromkeys(request for request in sent if request.access is not Access.ADMIN))
-    return replace(KEY_VALUE[0], name=began.workload, write=None, read=None, unread=each_served(lambda _: reads))
+    return replace(
+        KEY_VALUE[0], name=began.workload, write=None, read=None, read_copy=None, unread=each_served(lambda _: reads)
+    )
 
 
 def recovery_checks_pass(evidence: Evidence) -> list[CheckResult]:

@@ -324,12 +324,11 @@ class BackgroundClients:
     def call(self, node: str, request: Request) -> Operation:
         return self._backend.call(self._reader, node, request)
 
-    def compare_replicas(self, since_s: float, requests: int = 1) -> None:
+    def compare_replicas(self, since_s: float) -> None:
         """Record each node's digest, and read keys written since `since_s` from its local replica.
 
         The newest key comes first: a node that has it but lacks an older write has lost that write, and is not just
-        lagging. `requests` limits the multi-key reads per node. Without multi-key reads, each is replaced by a few
-        single-key reads.
+        lagging. This is a sample, and the recovery phase compares all keys.
         """
         backend = self._backend
         backend.poll_statuses(at_once=True)
@@ -339,7 +338,7 @@ class BackgroundClients:
         with self.keys.frozen(since_s) as keys:
             has_batches = len(keys) > 1 and backend.supports(read_copy(keys).function)
             size = COMPARED_IN_BATCH if has_batches else 1
-            chosen = self._sample(keys[1:], requests * (COMPARED_IN_BATCH if has_batches else COMPARED_ONE_BY_ONE))
+            chosen = self._sample(keys[1:], COMPARED_IN_BATCH if has_batches else COMPARED_ONE_BY_ONE)
             groups = [chosen[start : start + size] for start in range(0, len(chosen), size)]
             reads = [read_copy(keys[:1])] if keys else []
             reads += [read_copy([keys[0], *group] if has_batches else group) for group in groups]

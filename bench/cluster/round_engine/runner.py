@@ -43,8 +43,6 @@ from faults.errors import UserError
 from faults.kinds import Kill
 from faults.phrases import listed
 
-LAST_COMPARISON = 12
-"""The factor by which the last round increases the number of keys compared between replicas."""
 WARM_UP_WRITES = 3
 """The writes per node before the first round. They give the latency, and show whether followers serve."""
 VIEWS_MARGIN_S = 1.0
@@ -127,10 +125,6 @@ class RoundRunner:
             why_stop = self.why_not_serving
             if self._verdict and (self._should_stop(bool(problem)) or body.repeat > 1):
                 why_stop = f"the run was already {self._verdict}"
-        if not why_stop:
-            # The recovery phase reads a node's own copy only if statuses show that the node has caught up.
-            with self._clients.mixed(fast=False):  # These many reads would each queue behind the fast clients.
-                self._clients.compare_replicas(0.0, LAST_COMPARISON)
         self._fail_fast.check()
         self._end_case(why_skipped)
 

@@ -6,6 +6,9 @@ return that write's value, or the value of a write that was acknowledged later o
 A read is fresh as of some instant if it must reflect all writes acknowledged before then. A linearizable read is
 fresh as of its invocation, and so is a lease read while clock drift is bounded. A stale read is fresh as of the last
 time the cluster converged (`Converged` in the timeline), unless its node has restarted since. Other reads are ignored.
+
+A fresh stale read must also agree with the linearizable reads around it. That covers versions, and writes of unknown
+outcome, which must take effect on all nodes or on none.
 """
 
 import bisect
@@ -15,19 +18,21 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 
+from bench.checkers.linearizability.calls import violation
 from bench.core.analysis.other_clients import unrecorded_writes
 from bench.core.analysis.periods import fault_periods
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request
-from bench.core.timeline import Converged, FaultBegan, RecoveryFinished, RoundEnded, UserCommand
+from bench.core.timeline import Converged, FaultBegan, RecoveryBegan, RecoveryFinished, RoundEnded, UserCommand
 from bench.core.verdict import Anomaly, CheckResult, Verdict, by_precedence
-from bench.workloads.key_value.anomalies import classify_wrong_read
+from bench.workloads.key_value.anomalies import classify_wrong_read, shown_value
 from bench.workloads.key_value.histories import Effect, KeyHistory, Replicas, key_histories
 from bench.workloads.key_value.requests import Cas, Delete, Freshness, Get, GetAll, WriteRequest
 from faults.phrases import counted, listed
 
 CHECK = "acknowledged_writes_survive"
 KEYS_PER_READ = 500
+WITHOUT_LEADER = 'if the system has no leader, and a node may miss a write for good, add unsupported = ["leader"]'
 
 
 def acknowledged_writes_survive(evidence: Evidence) -> CheckResult:
@@ -39,6 +44,8 @@ def acknowledged_writes_survive(evidence: Evidence) -> CheckResult:
     written = [history for history in key_histories(evidence).values() if history.acknowledged]
     if not written:
         return CheckResult(CHECK, Verdict.UNKNOWN, "no write was acknowledged, so nothing was checked")
+    if diverged := by_precedence(diverged_copies(evidence)):
+        return diverged[0]
     wrong = wrong_reads(CHECK, evidence)
     if lost := next((result for result in wrong if result.anomaly is not Anomaly.STALE_READ), None):
         return lost
@@ -56,6 +63,54 @@ def acknowledged_writes_survive(evidence: Evidence) -> CheckResult:
     readers_of_all = set.intersection(*readers_of_keys)
     nodes = listed(sorted(readers_of_all)) if readers_of_all else "some node"
     return CheckResult(CHECK, Verdict.VALID, f"{counted(count, 'acknowledged write')}, {each} read back from {nodes}")
+
+
+def have_same_state(reads: Sequence[Operation]) -> bool:
+    """Return whether these reads of one key returned one value, and one version as far as they report any."""
+    versions = {read.modify_index for read in reads if read.modify_index and read.value is not None}
+    return len({read.value for read in reads}) <= 1 and len(versions) <= 1
+
+
+def diverged_copies(evidence: Evidence) -> Iterator[CheckResult]:
+    """Yield a violation for each key that a converged node's own copy has in another state than the cluster."""
+    replicas = evidence.derive(Replicas)
+    for history in key_histories(evidence).values():
+        ends_s = (write.completed_s if write.ok else write.invoked_s for write, _ in history.writes)
+        quiet_s = max(ends_s, default=math.inf)
+        reads = [read for read in history.reads if read.invoked_s > quiet_s]
+        if have_same_state(reads):
+            continue
+        of_cluster = list(filter(replicas.is_linearizable, reads))
+        for own in itertools.filterfalse(replicas.is_linearizable, reads):
+            fresh_s = replicas.converged_since(own)
+            before = next((read for read in reversed(of_cluster) if read.completed_s <= fresh_s), None)
+            if before is None or have_same_state([before, own]):
+                continue
+            # A write of unknown outcome may have taken effect just now. A later read would show that.
+            later = [read for read in of_cluster if read.completed_s > fresh_s]
+            if any(read.invoked_s >= own.completed_s for read in later) and have_same_state([before, *later]):
+                yield _diverged_copy(history, own, later[-1], evidence)
+                break
+
+
+def _diverged_copy(history: KeyHistory, own: Operation, of_cluster: Operation, evidence: Evidence) -> CheckResult:
+    def state(read: Operation) -> str:
+        version = f" in version {read.modify_index}" if own.value == of_cluster.value else ""
+        return shown_value(read.value) + version
+
+    reason = f"{own.node} has caught up, but its own copy of {history.key} has {state(own)}, "
+    reason += f"and the cluster has {state(of_cluster)}"
+    last_writes = {value: write for write, value in history.writes}
+    last_writes |= {value: effects[-1].write for value, effects in history.effects.items()}
+    writes = [write for value, write in last_writes.items() if value in (own.value, of_cluster.value)]
+    result = violation(CHECK, reason, *writes, own).named(Anomaly.DIVERGED_REPLICAS)
+    if any("leader" in began.lacks for began in evidence.records(RecoveryBegan)):
+        return replace(result, advice=(WITHOUT_LEADER,))
+    return result
+
+
+def batch_reads(keys: Sequence[str]) -> list[Request]:
+    return [GetAll(tuple(keys[start : start + KEYS_PER_READ])) for start in range(0, len(keys), KEYS_PER_READ)]
 
 
 def _readers(history: KeyHistory, replicas: Replicas) -> set[str]:
@@ -110,7 +165,7 @@ def unread_keys(evidence: Evidence, nodes: Collection[str], since_s: float) -> S
     last_due_s = max(due_s.values(), default=since_s)
     converged = (record.nodes for record in evidence.records(Converged) if record.since_s >= last_due_s)
     if any(set(nodes) <= set(members) for members in converged):
-        return [GetAll(keys[start : start + KEYS_PER_READ]) for start in range(0, len(keys), KEYS_PER_READ)]
+        return batch_reads(keys)
     return [Get(key, Freshness.LINEARIZABLE) for key in keys]
 
 

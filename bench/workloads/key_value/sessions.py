@@ -22,6 +22,7 @@ from bench.core.operations import Access, Operation
 from bench.core.text.phrases import short
 from bench.core.verdict import Anomaly, CheckResult, Verdict, passed
 from bench.workloads.key_value.anomalies import classify_wrong_read
+from bench.workloads.key_value.durability import diverged_copies
 from bench.workloads.key_value.histories import KeyHistory, Replicas, key_histories
 from bench.workloads.key_value.requests import Cas, Get, GetAll
 from faults.phrases import counted, listed
@@ -129,6 +130,9 @@ def batch_reads_are_atomic(evidence: Evidence) -> CheckResult:
             reason = f"{read.operation.node} returned a value of {newer!r} written {_at(read.first, evidence)}, "
             reason += f"together with a value of {older!r} that was last current {_at(read.last, evidence)}"
             result = violation(check, reason, read.operation)
+            if any(copy.nodes[0] == read.operation.node for copy in diverged_copies(evidence)):
+                # `acknowledged_writes_survive` reports that cause, with both values.
+                return replace(result.named(Anomaly.FRACTURED_READ), is_secondary=True)
             return _as_skipped_write(result, read, older, evidence) or result.named(Anomaly.FRACTURED_READ)
     count = sum(read.first > 0 and len(read.spans) > 1 for read in reads)
     return passed(check, count, f"{counted(count, 'read')} of several keys, all atomic", f"no batch read {WITH_BOUND}")

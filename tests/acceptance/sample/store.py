@@ -1,6 +1,7 @@
 """A Raft key-value store with fixed members and no snapshots. It is correct unless --bug names one of `BUGS`.
 
 Followers forward requests to the leader, or redirect the client with ``--served-by leader``. The first leader is n1.
+A read with ``?stale`` returns the node's own copy.
 If the variable STORE_TRUTH names a file, every node appends what it really did to that file, for truth.py.
 """
 
@@ -434,6 +435,7 @@ class Node:
                 self.record("diverged")
                 continue
             self.values |= changes
+            self.record("applied", index=self.commit_index, changes=changes)
             if self.is_leader and self.commit_index >= self.first_index_of_term:
                 is_first = self.commit_index == self.first_index_of_term
                 self.record("leader_state", term=self.term, values=self.values if is_first else changes)
@@ -537,7 +539,10 @@ def respond(node: Node, path: str, value: str | None) -> Message:
         return {"status": OK} | node.status()
     if not path.startswith("/kv/"):
         return {"status": ABSENT}
-    key = path.removeprefix("/kv/")
+    key, _, query = path.removeprefix("/kv/").partition("?")
+    if query == "stale":
+        with node.lock:
+            return node.look_up(key)
     began_s = time.monotonic()
     if value is None:
         response = node.route(key, None)

@@ -23,6 +23,7 @@ class Effect(Enum):
     STALE_READ = "a client read an old value"
     LOST_WRITE = "the last leader lacks an acknowledged write"
     REFUSED_WRITE = "a refused write took effect"
+    DIVERGED_COPY = "a node ends with a wrong copy"
     CRASH = "a node crashed"
     DEADLOCK = "a node hangs"
     STUCK_FOLLOWER = "a follower no longer replicates"
@@ -31,7 +32,7 @@ class Effect(Enum):
 
     SHORT_OUTAGE = "a majority briefly served no write"
     CONCURRENT_STALE_READ = "a read missed a write that had only just ended"
-    DIVERGED_COPY = "a node's own copy was wrong"
+    TRANSIENT_DIVERGENCE = "a node's own copy was wrong at some time"
     TERM_LOST = "a node restarted without its term"
     REPAIRED = "a node was broken until an election or a restart"
 
@@ -39,8 +40,8 @@ class Effect(Enum):
 RECORDED = {
     "crash": Effect.CRASH,
     "deadlock": Effect.DEADLOCK,
-    "diverged": Effect.DIVERGED_COPY,
-    "commit_undone": Effect.DIVERGED_COPY,
+    "diverged": Effect.TRANSIENT_DIVERGENCE,
+    "commit_undone": Effect.TRANSIENT_DIVERGENCE,
     "term_lost": Effect.TERM_LOST,
 }
 
@@ -60,7 +61,23 @@ class Truth:
     def effects(self) -> set[Effect]:
         """Return the effects of the store's bug. A correct store has none."""
         recorded = {effect for event, effect in RECORDED.items() if self._events[event]}
+        if self._has_diverged_copy():
+            recorded.add(Effect.DIVERGED_COPY)
         return {*recorded, *self._wrong_reads(), *self._wrong_final_values(), *self._broken_nodes(), *self._outages()}
+
+    def _has_diverged_copy(self) -> bool:
+        """Return whether the nodes' last copies differ at the highest index that all of them have applied."""
+        logs: dict[str, dict[int, dict[str, str]]] = defaultdict(dict)
+        for applied in self._events["applied"]:
+            log = logs[applied["node"]]
+            if applied["index"] in log:  # The node has restarted, and applies its log again.
+                log.clear()
+            log[applied["index"]] = applied["changes"]
+        common_index = min(map(max, logs.values()))
+        copies = []
+        for log in logs.values():
+            copies.append({key: value for index in log if index <= common_index for key, value in log[index].items()})
+        return any(copy != copies[0] for copy in copies)
 
     def _wrong_reads(self) -> Iterator[Effect]:
         for get in self._events["get"]:

@@ -1,0 +1,222 @@
+"""The final reads of each node's own copy, on a cluster that is back in service.
+
+    read every copy -> while one differs: write new keys, and read it again
+
+A copy that differs may only be late, and a write without a response may still take effect. So a node counts as
+`Converged` only once it has shown a newer write, and has had time to settle. The check `acknowledged_writes_survive`
+then gives the verdict, as it does for a node that reports its applied index.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Mapping, Sequence
+
+from bench.checkers.liveness import settling_s
+from bench.cluster.backend.protocol import Backend
+from bench.cluster.recovery.checklist import RecoveryChecklist
+from bench.core.operations import Access, Operation, Request
+from bench.core.timeline import Converged, ReplicasCompared
+from bench.core.verdict import Verdict
+from bench.workloads.key_value.durability import acknowledged_writes_survive, batch_reads, have_same_state
+from bench.workloads.key_value.requests import Freshness, Get, GetAll, split_by_key
+from faults.phrases import counted
+
+POLL_S = 0.05
+WRITES_WHILE_SETTLING = 20
+"""A node that stores only some of the keys is very unlikely to have this many new ones."""
+WATCHED_KEYS = 8
+"""The differing keys that are read at every poll. The others are read again once these agree."""
+MAX_VERSIONS = 500
+"""The limit for keys that are read singly beside a batch read, which returns no versions."""
+ALREADY_INVALID = "the run was already INVALID"
+PARTIAL_COPY = 'stores only some of the new keys; if the system has no leader, add unsupported = ["leader"]'
+
+
+class ReplicaComparison:
+    """One comparison of the members' own copies with the cluster's data.
+
+    `read` sends each node its requests, and returns those that were served. `write` sends each node a write of a new
+    key. A copy that is behind must make progress every `timeout_s` seconds.
+    """
+
+    def __init__(
+        self,
+        backend: Backend,
+        checklist: RecoveryChecklist,
+        read: Callable[[Mapping[str, Sequence[Request]]], Sequence[Operation]],
+        write: Callable[[Sequence[str]], object],
+        timeout_s: float,
+    ) -> None:
+        self._backend = backend
+        self._checklist = checklist
+        self._send_reads = read
+        self._write = write
+        self._timeout_s = timeout_s
+        self._settling_s = settling_s(backend.plan.settings)
+        self._of_cluster: dict[str, Operation] = {}
+        """The last linearizable read of each key."""
+        self._of_copy: dict[tuple[str, str], dict[str, Operation]] = defaultdict(dict)
+        """The last local reads by node and key: one for each client function."""
+        self._keys: dict[str, None] = {}
+        self._new_keys: list[str] = []
+        self._skipped: dict[str, str] = {}
+        self._note_reads(checklist.reads)
+
+    def run(self) -> dict[str, str]:
+        """Compare the copies, and record that. Return the node whose copy is stuck, if any, with a description."""
+        backend = self._backend
+        since_s = backend.now_s
+        nodes = self._checklist.replicas
+        stuck = {}
+        if backend.supports("local_reads"):
+            stuck = self._compare(nodes)
+        else:
+            self._skipped = dict.fromkeys(nodes, backend.why_unsupported("local_reads") or "the case leaves that out")
+        compared = tuple(node for node in nodes if node not in self._skipped and node not in stuck)
+        backend.timeline.record(ReplicasCompared(backend.now_s, since_s, compared, tuple(self._skipped.items())))
+        return stuck
+
+    def _compare(self, nodes: Sequence[str]) -> dict[str, str]:
+        keys = list(self._keys)
+        self._read_copies(nodes, keys)
+        # Nodes that report their applied index had only local final reads. These suffice where they agree.
+        self._read_cluster([key for key in keys if key not in self._of_cluster and self._is_disputed(key, nodes)])
+        for node in nodes:
+            if problem := self._settle(node, keys):
+                self._skipped |= dict.fromkeys(nodes[nodes.index(node) + 1 :], f"the comparison ended at {node}")
+                return {node: problem}
+        return {}
+
+    def _read_copies(self, nodes: Sequence[str], keys: Sequence[str]) -> None:
+        """Read all `keys` on each node, and note the nodes that refuse."""
+        has_batches = self._backend.supports("get_all")
+        for _ in range(2):  # A node that the recovery phase has just paused may refuse once.
+            unread = {node: [key for key in keys if not self._of_copy[node, key]] for node in nodes}
+            if has_batches:
+                self._read({node: batch_reads(unread[node]) for node in nodes})
+            else:
+                self._read({node: list(map(Get, unread[node])) for node in nodes})
+        for node in nodes:
+            if refused := sum(not self._of_copy[node, key] for key in keys):
+                self._skipped[node] = f"refused the local reads of {refused} of {counted(len(keys), 'key')}"
+        if has_batches and self._backend.supports("cas"):
+            sample = keys[:: 1 + len(keys) // (MAX_VERSIONS + 1)]
+            self._read(dict.fromkeys(nodes, list(map(Get, sample))))
+
+    def _settle(self, node: str, keys: Sequence[str]) -> str | None:
+        """Wait until the node's copy agrees, or is known to be wrong. Return a description if it is stuck instead."""
+        while differing := self._differing(node, keys):
+            watched = differing[:WATCHED_KEYS]
+            if self._wait(node, watched, self._settling_s / WRITES_WHILE_SETTLING):  # Most copies are that quick.
+                self._read_again(node, differing[WATCHED_KEYS:])
+                continue
+            if acknowledged_writes_survive(self._backend.evidence()).verdict is Verdict.INVALID:
+                self._skipped[node] = ALREADY_INVALID
+                return None
+            since_s = self._backend.now_s
+            self._new_keys.clear()
+            if not self._wait(node, watched, self._timeout_s, until=lambda: self._shown_new_keys(node)):
+                return self._as_stuck(node, watched)
+            # The node may apply writes in parallel, or have one log for each range of keys.
+            if not self._wait(node, watched, self._settling_s) and self._confirm(node, watched, since_s):
+                return None
+            self._read_again(node, differing[WATCHED_KEYS:])
+        return None
+
+    def _as_stuck(self, node: str, watched: Sequence[str]) -> str | None:
+        key, *_ = self._differing(node, watched)
+        problem = f"showed no new write in its own copy for {self._timeout_s:.0f} s, and still differs at {key}"
+        if self._backend.guarantees.get("synchronous_replication") == "false":  # Its replicas have no deadline.
+            self._skipped[node] = problem
+            return None
+        return f"{node} {problem}"
+
+    def _confirm(self, node: str, watched: Sequence[str], since_s: float) -> bool:
+        """Make the last reads of a copy that should have all writes before `since_s`. Return whether it differs."""
+        backend = self._backend
+        if self._checklist.may_be_leaderless():  # Such a store may send each write to only some nodes.
+            due = set(self._new_keys)
+            if not self._wait(node, watched, self._settling_s, until=lambda: due <= self._shown_new_keys(node)):
+                self._skipped[node] = PARTIAL_COPY
+                return True
+        backend.timeline.record(Converged(backend.now_s, since_s, (node,)))
+        self._read_again(node, watched)
+        if not self._differing(node, watched):
+            return False
+        if acknowledged_writes_survive(backend.evidence()).verdict is not Verdict.INVALID:
+            self._skipped[node] = "differed, but the last reads failed or met a late write"
+        return True
+
+    def _wait(self, node: str, keys: Sequence[str], seconds: float, until: Callable[[], object] | None = None) -> bool:
+        """Return whether the node's copy of `keys` agrees, or `until` holds, within `seconds`. Write meanwhile."""
+        backend = self._backend
+        interval_s = self._settling_s / WRITES_WHILE_SETTLING
+        deadline_s = backend.clock.awake_s + seconds
+        pause_s = min(POLL_S, interval_s)
+        while True:
+            self._read_again(node, keys)
+            if not self._differing(node, keys) or (until and until()):
+                return True
+            if backend.clock.awake_s >= deadline_s:
+                return False
+            if pause_s == interval_s:  # Some followers learn of a commit only with the next write.
+                self._write_new_keys()
+            backend.pass_time(backend.now_s + pause_s)
+            pause_s = min(2 * pause_s, interval_s)
+
+    # Requests
+
+    def _write_new_keys(self) -> None:
+        writes = self._backend.history.writes
+        first = len(writes)
+        since_s = self._backend.now_s
+        self._write(self._checklist.servers)
+        self._new_keys += [write.request.objects[0] for write in writes[first:] if write.invoked_s >= since_s]
+
+    def _shown_new_keys(self, node: str) -> set[str]:
+        """Read the keys that were written during the wait, and return those that the node's copy has."""
+
+        def is_shown(key: str) -> bool:
+            reads = self._of_copy[node, key].values()
+            return bool(reads) and all(read.value for read in reads)
+
+        self._read({node: self._local_reads([key for key in self._new_keys if not is_shown(key)])})
+        return set(filter(is_shown, self._new_keys))
+
+    def _read_again(self, node: str, keys: Sequence[str]) -> None:
+        self._read({node: self._local_reads(keys)})
+        self._read_cluster(self._differing(node, keys))
+
+    def _local_reads(self, keys: Sequence[str]) -> list[Request]:
+        batches = batch_reads(keys) if self._backend.supports("get_all") else []
+        return [*batches, *map(Get, keys)]
+
+    def _read_cluster(self, keys: Sequence[str]) -> None:
+        reads = [Get(key, Freshness.LINEARIZABLE) for key in keys]
+        self._read(dict.fromkeys(self._checklist.servers, reads))
+
+    def _read(self, reads: Mapping[str, Sequence[Request]]) -> None:
+        self._note_reads(self._send_reads(reads))
+
+    # Responses
+
+    def _note_reads(self, operations: Sequence[Operation]) -> None:
+        for op in operations:
+            if not (op.ok and isinstance(op.request, Get | GetAll)):
+                continue
+            for read in split_by_key(op):
+                (key,) = read.request.objects
+                self._keys[key] = None
+                if read.request.access is Access.LINEARIZABLE_READ:
+                    self._of_cluster[key] = read
+                else:
+                    self._of_copy[op.node, key][op.request.function] = read
+
+    def _is_disputed(self, key: str, nodes: Collection[str]) -> bool:
+        return not have_same_state([read for node in nodes for read in self._of_copy[node, key].values()])
+
+    def _differing(self, node: str, keys: Sequence[str]) -> list[str]:
+        """Return the keys whose last local read on the node differs from their last linearizable read."""
+        known = (key for key in keys if key in self._of_cluster)
+        return [
+            key for key in known if not have_same_state([self._of_cluster[key], *self._of_copy[node, key].values()])
+        ]

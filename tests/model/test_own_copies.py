@@ -1,0 +1,156 @@
+"""An ordinary test fails if it leaves wrong data on a follower, and passes if that data is only late or hidden."""
+
+from functools import partial
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import pytest
+
+from bench.api import Access, Cluster, Delete, Outcome, Put, Verdict
+from bench.cluster.backend.state import Recorder
+from bench.cluster.recovery.checklist import RecoveryCheck
+from bench.core.case import Plan
+from bench.core.operations import Request, Response
+from bench.report.terminal import explain
+from bench.runs.runner import Run
+from bench.workloads.key_value.requests import GetAll
+from tests.model.backend import in_place_of_processes
+from tests.model.toy import REFUSED, ToyBackend
+from tests.runs import run_test
+
+CLIENT = """
+def connect(host, port, timeout_s): ...
+def put(db, key, value): ...
+def cas(db, key, value, expected): ...
+def delete(db, key, expected): ...
+def get(db, key, linearizable): return db.get(key, linearizable)
+"""
+FUNCTIONS = ["", "def get_all(db, keys): ...", "def leader(db): ..."]
+IN_DOUBT = "stock"
+"""The key whose write gets no response."""
+
+
+class Entry(NamedTuple):
+    key: str
+    value: str | None
+    version: int
+    at_s: float
+
+
+class Follower(ToyBackend):
+    """A store with one log, whose linearizable reads are always right. `behaviour` decides what n2 applies."""
+
+    def __init__(self, behaviour: str, plan: Plan, recorder: Recorder, **options: Any) -> None:
+        super().__init__(None, "", plan, recorder, **options)
+        self._behaviour = behaviour
+        self._log: list[Entry] = []
+
+    def _respond(self, node: str, request: Request, invoked_s: float) -> Response:
+        key = request.objects[0]
+        if isinstance(request, Put | Delete):
+            if key == IN_DOUBT:
+                return Response(Outcome.UNKNOWN, "timeout")
+            return Response(Outcome.OK, modify_index=self._append(key, request.items[0].value))
+        log = self._log
+        if node == "n2" and request.access is Access.STALE_READ:
+            if self._behaviour == "refuses":
+                return REFUSED
+            if self._behaviour == "commits_late" and all(entry.key != IN_DOUBT for entry in log):
+                self._append(IN_DOUBT, "11")
+            log = self._applied()
+        state = {entry.key: entry for entry in log}
+        if isinstance(request, GetAll):
+            return Response(Outcome.OK, result={key: state[key].value for key in request.keys if key in state})
+        if key not in state:
+            return Response(Outcome.OK)
+        return Response(Outcome.OK, result=state[key].value, modify_index=state[key].version)
+
+    def _append(self, key: str, value: str | None) -> int:
+        self._log.append(Entry(key, value, len(self._log) + 1, self.now_s))
+        return len(self._log)
+
+    def _applied(self) -> list[Entry]:
+        log = self._log
+        return {
+            "ignores_overwrite": [entry for entry in log if entry.value != "12"],
+            "ignores_deletion": [entry for entry in log if entry.value is not None],
+            "keeps_uncommitted": [*log, Entry(IN_DOUBT, "11", 99, 0.0)],
+            "miscounts": [entry._replace(version=77) if entry.key == "price" else entry for entry in log],
+            "stops": log[:1],
+            "lags": [entry for entry in log if entry.at_s < self.now_s - 15],
+            "awaits_next_write": log[:-1],
+            "applies_in_parallel": [entry for entry in log if entry.key != "price" or entry.at_s < self.now_s - 8],
+            "stores_a_part": [entry for entry in log if entry.version % 3],
+        }.get(self._behaviour, log)
+
+
+def run_with(behaviour: str, folder: Path, functions: str = "", config: str = "", shared: str = "") -> Run:
+    def test(cluster: Cluster) -> None:
+        if shared:
+            cluster.share_keys(shared)
+        cluster.put("price", "10")
+        cluster.put("session", "a")
+        cluster.put("price", "12")
+        cluster.client("n1").delete("session")
+        cluster.client("n1").put(IN_DOUBT, "11")
+
+    (folder / "client.py").write_text(CLIENT + functions)
+    system = folder / "store.toml"
+    system.write_text(f'command = "true {{client.port}}"\nclient = "client.py"\n{config}')
+    with in_place_of_processes(partial(Follower, behaviour)):
+        return run_test(test, folder / "runs", system=str(system), diagnose=False)
+
+
+def why_skipped(run: Run) -> str:
+    return "".join(result.reason for result in run.results if RecoveryCheck.COPY in result.check)
+
+
+@pytest.mark.parametrize("functions", FUNCTIONS)
+@pytest.mark.parametrize(
+    ("bug", "difference"),
+    [
+        ("ignores_overwrite", "price has '10', and the cluster has '12'"),
+        ("ignores_deletion", "session has 'a', and the cluster has no value"),
+        ("keeps_uncommitted", "stock has '11', and the cluster has no value"),
+        ("miscounts", "price has '12' in version 77, and the cluster has '12' in version "),
+    ],
+)
+def test_a_wrong_copy_is_invalid(bug: str, difference: str, functions: str, tmp_path: Path) -> None:
+    run = run_with(bug, tmp_path, functions)
+    assert run.verdict is Verdict.INVALID, explain(run.stored)
+    assert f"replicas differ: n2 has caught up, but its own copy of {difference}" in run.decisive.reason
+
+
+def test_a_copy_that_applies_nothing_more_is_an_outage(tmp_path: Path) -> None:
+    run = run_with("stops", tmp_path)
+    assert run.verdict is Verdict.OUTAGE, explain(run.stored)
+    assert "n2 showed no new write in its own copy" in run.decisive.reason
+
+
+@pytest.mark.parametrize("behaviour", ["correct", "lags", "awaits_next_write", "applies_in_parallel", "commits_late"])
+def test_a_late_copy_is_compared_and_passes(behaviour: str, tmp_path: Path) -> None:
+    run = run_with(behaviour, tmp_path)
+    assert run.verdict is Verdict.VALID, explain(run.stored)
+    assert not why_skipped(run)
+
+
+def test_a_shared_key_may_differ(tmp_path: Path) -> None:
+    assert run_with("ignores_overwrite", tmp_path, shared="price").verdict is Verdict.VALID
+
+
+@pytest.mark.parametrize(
+    ("behaviour", "functions", "config", "reason"),
+    [
+        ("refuses", "", "", "n2: refused the local reads"),
+        ("stores_a_part", "", "", "n2: stores only some of the new keys"),
+        ("ignores_overwrite", "", 'unsupported = ["leader"]', "lists leader as unsupported"),
+        ("stops", "", 'synchronous_replication = "false"', "n2: showed no new write"),
+        ("correct", "def get(db, key, linearizable): return db.get(key)", "", "`if not linearizable: "),
+    ],
+)
+def test_an_impossible_comparison_is_listed_as_skipped(
+    behaviour: str, functions: str, config: str, reason: str, tmp_path: Path
+) -> None:
+    run = run_with(behaviour, tmp_path, functions, config)
+    assert run.verdict is Verdict.VALID, explain(run.stored)
+    assert reason in why_skipped(run)
