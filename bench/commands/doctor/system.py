@@ -77,6 +77,9 @@ def print_checkup(system: SystemSpec, timeout_scale: float | None) -> bool:
     found = f", but the measuring run was {probe.verdict}" if probe and probe.verdict.is_violation else ""
     print_lines(out, f"the system config works{found}; search for bugs with")
     print_lines(out, f"  {PROGRAM} explore --system {shlex.quote(_relative(str(system)))} --for {SEARCH_TIME}")
+    if checkup.replica_advice:
+        advice = system.definition.config_advice(checkup.replica_advice)
+        print_lines(out, f"the bench cannot see wrong data on a follower; if your system allows it, {advice}")
     if changes := config_changes(system):
         print_lines(out, f"next, if your system has this feature, {changes[0]}")
     return True

@@ -32,8 +32,10 @@ from bench.runs.specs import Requirements, spec_of
 from bench.systems.config.system import ConfiguredSystem, Stage
 from bench.systems.spec import SystemSpec
 from bench.workloads import default_workload, supported_workloads
+from bench.workloads.key_value.requests import Get, GetAll
 from faults.errors import UserError
 from faults.kinds import DiskLoss, Kill
+from faults.nodes import NodeState
 from faults.phrases import counted, listed
 
 RUN_NAME = "doctor"
@@ -43,6 +45,8 @@ MAX_LOG_CHARS = 200
 KEEP_DATA = 'make `command` keep all data of a node in {data}, if necessary with working_folder = "{data}"'
 JOIN = "add an `init` action that joins them, or give each node its peers in `command`"
 REPLAY_ATTEMPTS = 3
+LOCAL_READ_S = 1.0
+"""A read that takes longer while all other nodes are paused is waiting for them."""
 
 
 class Replay(NamedTuple):
@@ -64,6 +68,8 @@ class Checkup(NamedTuple):
     other: CheckResult | None
     """A violation that the run's checks have found, if the failed step found none. `replay` then refers to it."""
     replay: Replay | None
+    replica_advice: str | None
+    """The change that would let the bench read the followers' own copies, if it cannot do so."""
 
 
 def check_up(
@@ -101,7 +107,7 @@ def check_up(
         body = Steps(nodes=len(cluster.nodes), steps=tuple(steps.executed))
         case = Case(system=str(system), workload=spec.manifest.workload, settings=cluster.plan.settings, body=body)
         replay = _reproduce(case, found, runs)
-    return Checkup(outcome.verdict is Verdict.VALID, session.folder, notes, other, replay)
+    return Checkup(outcome.verdict is Verdict.VALID, session.folder, notes, other, replay, steps.replica_advice)
 
 
 def _reproduce(case: Case, found: CheckResult, runs: Path) -> Replay:
@@ -149,6 +155,7 @@ class _Steps:
         self._copied_value: str | None = None
         """The key's value when the disks were backed up, or None before that."""
         self._has_load_changed_files = False
+        self.replica_advice: str | None = None
         cluster.timeline.listeners.append(self._on_record)
 
     def results(self) -> Iterator[StepResult]:
@@ -426,8 +433,28 @@ class _Steps:
     def _load_and_check(self) -> str:
         self._load()
         self._check()
+        if self._hides_copies():
+            self.replica_advice = self._system.definition.local_read_advice
         requests = list(self._cluster.history)
         return f"no violation in {counted(len(requests), 'request')}"
+
+    def _hides_copies(self) -> bool:
+        """Return whether the system config lacks a local read, or a node refuses or forwards it."""
+        backend = self._backend
+        nodes = backend.state.with_clients(backend.nodes)
+        if len(nodes) == 1 or not backend.supports("strong_consistency"):
+            return False
+        if missing := self._system.definition.missing_capability("local_reads"):
+            return bool(missing.change)  # With shards or without a leader, no change helps.
+        client = next(backend.client_numbers)
+        backend.client_timeouts_s[client] = LOCAL_READ_S * backend.plan.settings.wait_factor
+        read = GetAll((self._keys.key,)) if backend.supports("get_all") else Get(self._keys.key)
+        for node in nodes:
+            backend.call(client, node, read)  # Opening a connection can need a majority.
+            with backend.processes.faults.applied(self._cluster.others(node), NodeState(paused=True)):
+                if not backend.call(client, node, read).ok:
+                    return True
+        return False
 
     def _roll_back(self, copied_value: str) -> str:
         """Restore each node's {data} folder from its backup, and verify that the key reads `copied_value` again.
