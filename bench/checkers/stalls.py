@@ -86,6 +86,9 @@ def _final_stall(majority: Majority, access: Access, shard_key: str, evidence: E
         return None
     waits_s = evidence.derive(liveness.waits_before_probes)
     since_s = max(served_s, min(waits_s.get(op.client, op.invoked_s) for op in unserved))
+    if access is not Access.WRITE:
+        # A test often heals as soon as the new leader acknowledges a write, before a reader has tried again.
+        since_s = _writes_resumed_s(since_s, until_s, evidence)
     slow = [period for period in evidence.derive(liveness.slowdowns) if period.overlaps(since_s, until_s)]
     if any(CLIENT in period.nodes and not period.delay_s and majority.nodes & {*period.nodes} for period in slow):
         return None  # The requests may not have arrived.
@@ -116,6 +119,17 @@ def _final_stall(majority: Majority, access: Access, shard_key: str, evidence: E
     result = replace(result, nodes=tuple(sorted(majority.nodes)), since_s=since_s)
     disks = {period.target for period in faults if isinstance(period.fault, SlowDisk) and period.until_s >= until_s}
     return Outage(result, lasted_s, is_leader_disk_hang=bool(disks & leaders_between(evidence, since_s, until_s)))
+
+
+def _writes_resumed_s(since_s: float, until_s: float, evidence: Evidence) -> float:
+    """Return the time of the interval's first acknowledged write if writes had stalled too, or else `since_s`."""
+    writes = [op for op in evidence.history if op.request.access is Access.WRITE and op.completed_s > since_s]
+    # The responses of the old leader can arrive just after the first read has failed.
+    resumed_s = min(
+        (op.completed_s for op in writes if op.ok and op.completed_s > since_s + RESPONSE_S), default=math.inf
+    )
+    had_stalled = any(op.invoked_s < resumed_s - MIN_FAILOVER_S / 2 for op in writes)
+    return resumed_s if had_stalled and resumed_s <= until_s else since_s
 
 
 def _was_tried(majority: Majority, unserved: Sequence[Operation], evidence: Evidence) -> bool:

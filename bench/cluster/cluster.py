@@ -22,6 +22,7 @@ from bench.cluster.backend.protocol import Backend, ClientGroup, Monitor, Watch
 from bench.cluster.client import Client, PendingRequest, Recorded, recording
 from bench.cluster.network import Network, Nodes, name_or_list
 from bench.cluster.process import Process, check_name
+from bench.cluster.readers import Readers
 from bench.cluster.recovery.attempt import RecoveryAttempt, new_recovery
 from bench.cluster.recovery.convergence import Convergence, differing_views
 from bench.cluster.recovery.phase import RecoveryPhase
@@ -626,6 +627,7 @@ class Cluster:
         nodes: Collection[str] | None = None,
         retries: bool = True,
         rate: Rate = FULL_SPEED,
+        readers: bool = True,
     ) -> ClientGroup:
         """Start background clients that send requests to `nodes` (default: all) at `rate`, until they are stopped.
 
@@ -634,6 +636,10 @@ class Cluster:
 
         With `retries`, a named workload repeats each request until its outcome is final, if the system deduplicates
         writes. Raises UserError for an unknown name.
+
+        With `readers`, a workload of linearizable keys also has a client on each of `nodes` that only reads the newest
+        write, at `rate` but at most 50 times a second. It finds a deposed leader that still serves reads. Your own
+        generators get no such clients.
         """
         if workload is None:
             generators = self._generators_of(default_workload(self.backend).name, clients, retries=False)
@@ -645,6 +651,10 @@ class Cluster:
         names = self.injector.name_followers(nodes or self.nodes)
         targets = [node if node in ROLES else self.resolve(node) for node in names]
         group = self.backend.client_group(generators, targets, rate)
+        if readers and isinstance(workload, str | None):
+            chosen = find_workload(workload, self.backend) if workload else default_workload(self.backend)
+            if chosen.read:
+                group.at_stop.enter_context(Readers(self.backend, self.injector, targets, chosen.read).running(rate))
         group.start()
         self.background_clients.append(group)
         return group

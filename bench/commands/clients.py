@@ -72,7 +72,10 @@ def delete_command(key: str, node: str | None, name: str) -> None:
 @click.option("--clients", type=click.IntRange(1, 64), default=3, show_default=True, help="The number of clients.")
 @click.option("--rate", type=float, default=10, show_default=True, help="Requests per second of each client.")
 def workload_command(workload: str, clients: int, rate: float, name: str) -> None:
-    """Start, replace or stop the background clients."""
+    """Start, replace or stop the background clients.
+
+    With linearizable keys, one more client on each node keeps reading the newest write.
+    """
     send_command(name, "workload", workload=None if workload == "stop" else workload, clients=clients, rate_per_s=rate)
     click.echo("all clients stopped" if workload == "stop" else f"{counted(clients, 'client')} running: {workload}")
 

@@ -60,6 +60,8 @@ class History:
         """The operators' requests by number, which saves a search through a long history."""
         self.writes: list[Operation] = []
         """The acknowledged writes, in the order of their responses."""
+        self.write_listeners: list[Callable[[Operation], None]] = []
+        """The functions that get each acknowledged write, in the thread of its client."""
 
     def invoked(self, client: int, node: str, request: Request, at_s: float) -> int:
         """Record a request before it is sent, and return its number. Raises UserError for invalid arguments."""
@@ -85,6 +87,8 @@ class History:
         del self._pending[number]
         if operation.ok and operation.request.access is Access.WRITE:
             self.writes.append(operation)
+            for listener in self.write_listeners.copy():
+                listener(operation)
         return operation
 
     def completed_since(self, at_s: float) -> list[Operation]:

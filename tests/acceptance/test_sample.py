@@ -149,6 +149,11 @@ def test_a_visible_bug_is_not_green(bug: str, tmp_path: Path, record_property: R
     assert any(run.effects for run in runs), "the bug took effect in no run"
 
 
+def test_background_clients_find_a_leader_that_reads_alone(tmp_path: Path) -> None:
+    (run,) = run_tests(tmp_path / "run", "leader_reads_alone", "minimal-redirect", ["cut_under_load"])
+    assert run.result.verdict == "INVALID"
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("variant", VARIANTS)
 @pytest.mark.parametrize("bug", BUGS)

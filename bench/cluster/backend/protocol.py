@@ -54,6 +54,7 @@ class ClientGroup(abc.ABC):
         self._rate = rate
         self._stopping = threading.Event()
         self._failure: BaseException | None = None
+        self.at_stop = contextlib.ExitStack()
 
     @property
     @abc.abstractmethod
@@ -99,6 +100,7 @@ class ClientGroup(abc.ABC):
         Returns at once. Requests in flight still complete or time out; wait for `idle` to have them in the history.
         """
         self._stopping.set()
+        self.at_stop.close()
 
 
 class Monitor(Protocol):

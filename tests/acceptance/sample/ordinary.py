@@ -47,6 +47,13 @@ def test_kill_under_load(cluster: Cluster) -> None:
         cluster.wait_for_writes(30)
 
 
+def test_cut_under_load(cluster: Cluster) -> None:
+    with cluster.run_clients():
+        cluster.wait_for_writes(10)
+        with cluster.network.isolated(FIRST_LEADER):
+            cluster.wait_for_writes(30, on=cluster.others(FIRST_LEADER))
+
+
 def test_pause_under_load(cluster: Cluster) -> None:
     with cluster.run_clients("plain"):
         cluster.wait_for_writes(10)
