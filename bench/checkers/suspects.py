@@ -63,7 +63,7 @@ def serving_node_notes(result: CheckResult, evidence: Evidence) -> Iterator[str]
     """
     cited = cited_operations(result, evidence) if result.verdict is Verdict.INVALID else []
     if len(cited) > 1 and result.anomaly in (*LOSSES, Anomaly.DIVERGED_REPLICAS):
-        yield from _notes_on(cited[0], evidence, "the missing write")
+        yield from _notes_on(cited[0], evidence, "the missing write" if cited[0].ok else "the unconfirmed write")
     if cited:
         noun = "this write" if cited[-1].request.access is Access.WRITE else "this read"
         yield from _notes_on(cited[-1], evidence, noun)

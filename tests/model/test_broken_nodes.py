@@ -41,7 +41,6 @@ def light_load(monkeypatch: pytest.MonkeyPatch) -> None:
     """The bugs show only in the recovery phase, which reads back every key of the load."""
     monkeypatch.setattr("bench.cluster.round_engine.load.WRITES_PER_S", 10)
     monkeypatch.setattr("bench.cluster.round_engine.load.READS_PER_S", 10)
-    monkeypatch.setattr("bench.cluster.round_engine.runner.LAST_COMPARISON", 1)
 
 
 def run_once(workload: str, mode: str, folder: Path) -> Run:

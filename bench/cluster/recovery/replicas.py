@@ -100,7 +100,7 @@ class ReplicaComparison:
                 self._skipped[node] = f"refused the local reads of {refused} of {counted(len(keys), 'key')}"
         if has_batches and self._backend.supports("cas"):
             sample = keys[:: 1 + len(keys) // (MAX_VERSIONS + 1)]
-            self._read(dict.fromkeys(nodes, list(map(Get, sample))))
+            self._read(dict.fromkeys(nodes, tuple(map(Get, sample))))
 
     def _settle(self, node: str, keys: Sequence[str]) -> str | None:
         """Wait until the node's copy agrees, or is known to be wrong. Return a description if it is stuck instead."""

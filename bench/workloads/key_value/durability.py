@@ -102,7 +102,7 @@ def _diverged_copy(history: KeyHistory, own: Operation, of_cluster: Operation, e
     reason += f"and the cluster has {state(of_cluster)}"
     last_writes = {value: write for write, value in history.writes}
     last_writes |= {value: effects[-1].write for value, effects in history.effects.items()}
-    writes = [write for value, write in last_writes.items() if value in (own.value, of_cluster.value)]
+    writes = [last_writes[value] for value in dict.fromkeys((of_cluster.value, own.value)) if value in last_writes]
     result = violation(CHECK, reason, *writes, own).named(Anomaly.DIVERGED_REPLICAS)
     if any("leader" in began.lacks for began in evidence.records(RecoveryBegan)):
         return replace(result, advice=(WITHOUT_LEADER,))

@@ -192,7 +192,6 @@ UNHEALTHY: dict[str, list[Record]] = {
     "limit": active(Bandwidth(links=PAIRS, rate_kib_s=8), 1.0),
     "noise": active(MessageFaults(loss=0.1), 1.0),
     "late": active(Delay(links=PAIRS, latency_ms=20_000, jitter_ms=3000), 1.0, 2.0),
-    "a slow disk's last fsync": [*active(SlowDisk("n1", 25_000), 1.0, 2.0), *active(SlowDisk("n2", 25_000), 1.0, 2.0)],
 }
 
 
@@ -201,6 +200,11 @@ def test_faults_on_two_of_three_nodes_leave_liveness_skipped(why: str) -> None:
     result = check(timeline=UNHEALTHY[why])
     assert result.verdict is Verdict.SKIPPED
     assert result.reason == "it needs a majority that stays healthy for 10 s"
+
+
+def test_the_deadline_runs_as_soon_as_slow_disks_have_healed() -> None:
+    healed = [*active(SlowDisk("n1", 25_000), 1.0, 2.0), *active(SlowDisk("n2", 25_000), 1.0, 2.0)]
+    assert check(timeline=healed).verdict is Verdict.OUTAGE
 
 
 HEALED: dict[str, list[Record]] = {

@@ -58,7 +58,7 @@ def test_new_workload_replaces_the_running_one(cluster: SimulatedCluster) -> Non
     began_s = cluster.now_s
     cluster.backend.pass_time(began_s + 3)
     later = [operation for operation in cluster.history if operation.invoked_s > began_s + 1]
-    assert len({operation.client for operation in later}) == 1
+    assert len({operation.client for operation in later}) == 1 + len(cluster.nodes)  # Each node has a reader.
 
 
 def test_unknown_workload_is_rejected(cluster: SimulatedCluster) -> None:

@@ -301,7 +301,7 @@ def test_clients_follow_their_rate(rate: Rate, least: int, most: int) -> None:
     cluster = cluster_of_three()
     with cluster:
         cluster.wait_for_leader()
-        with cluster.run_clients("register", clients=1, nodes=["leader"], rate=rate):
+        with cluster.run_clients("register", clients=1, nodes=["leader"], rate=rate, readers=False):
             cluster.backend.pass_time(cluster.now_s + 2)
         assert least <= len(list(cluster.history)) <= most
 
