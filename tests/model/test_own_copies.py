@@ -53,7 +53,7 @@ class Follower(ToyBackend):
             return Response(Outcome.OK, modify_index=self._append(key, request.items[0].value))
         log = self._log
         if node == "n2" and request.access is Access.STALE_READ:
-            if self._behaviour == "refuses":
+            if self._behaviour == "refuses" or (self._behaviour == "refuses_later" and self.now_s > 15):
                 return REFUSED
             if self._behaviour == "commits_late" and all(entry.key != IN_DOUBT for entry in log):
                 self._append(IN_DOUBT, "11")
@@ -61,7 +61,7 @@ class Follower(ToyBackend):
         state = {entry.key: entry for entry in log}
         if isinstance(request, GetAll):
             return Response(Outcome.OK, result={key: state[key].value for key in request.keys if key in state})
-        if key not in state:
+        if key not in state or state[key].value == "expires":
             return Response(Outcome.OK)
         return Response(Outcome.OK, result=state[key].value, modify_index=state[key].version)
 
@@ -77,6 +77,8 @@ class Follower(ToyBackend):
             "keeps_uncommitted": [*log, Entry(IN_DOUBT, "11", 99, 0.0)],
             "miscounts": [entry._replace(version=77) if entry.key == "price" else entry for entry in log],
             "stops": log[:1],
+            "refuses_later": log[:1],
+            "has_a_backlog": log[: int(self.now_s / 8)],
             "lags": [entry for entry in log if entry.at_s < self.now_s - 15],
             "awaits_next_write": log[:-1],
             "applies_in_parallel": [entry for entry in log if entry.key != "price" or entry.at_s < self.now_s - 8],
@@ -88,6 +90,8 @@ def run_with(behaviour: str, folder: Path, functions: str = "", config: str = ""
     def test(cluster: Cluster) -> None:
         if shared:
             cluster.share_keys(shared)
+            cluster.put(shared, "expires")
+            cluster.read_newest(shared)
         cluster.put("price", "10")
         cluster.put("session", "a")
         cluster.put("price", "12")
@@ -127,21 +131,25 @@ def test_a_copy_that_applies_nothing_more_is_an_outage(tmp_path: Path) -> None:
     assert "n2 showed no new write in its own copy" in run.decisive.reason
 
 
-@pytest.mark.parametrize("behaviour", ["correct", "lags", "awaits_next_write", "applies_in_parallel", "commits_late"])
+@pytest.mark.parametrize(
+    "behaviour", ["correct", "lags", "has_a_backlog", "awaits_next_write", "applies_in_parallel", "commits_late"]
+)
 def test_a_late_copy_is_compared_and_passes(behaviour: str, tmp_path: Path) -> None:
     run = run_with(behaviour, tmp_path)
     assert run.verdict is Verdict.VALID, explain(run.stored)
     assert not why_skipped(run)
 
 
-def test_a_shared_key_may_differ(tmp_path: Path) -> None:
-    assert run_with("ignores_overwrite", tmp_path, shared="price").verdict is Verdict.VALID
+@pytest.mark.parametrize(("shared", "verdict"), [("price", Verdict.VALID), ("lease", Verdict.INVALID)])
+def test_only_a_shared_key_may_differ(shared: str, verdict: Verdict, tmp_path: Path) -> None:
+    assert run_with("ignores_overwrite", tmp_path, shared=shared).verdict is verdict
 
 
 @pytest.mark.parametrize(
     ("behaviour", "functions", "config", "reason"),
     [
         ("refuses", "", "", "n2: refused the local reads"),
+        ("refuses_later", "", "", "n2: was behind, and then refused"),
         ("stores_a_part", "", "", "n2: stores only some of the new keys"),
         ("ignores_overwrite", "", 'unsupported = ["leader"]', "lists leader as unsupported"),
         ("stops", "", 'synchronous_replication = "false"', "n2: showed no new write"),

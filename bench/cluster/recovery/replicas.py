@@ -18,6 +18,7 @@ from bench.core.timeline import Converged, ReplicasCompared
 from bench.core.verdict import Verdict
 from bench.workloads.key_value.durability import acknowledged_writes_survive, batch_reads, have_same_state
 from bench.workloads.key_value.requests import Freshness, Get, GetAll, split_by_key
+from bench.workloads.key_value.unrecorded import without_shared_keys, without_uncheckable_reads
 from faults.phrases import counted
 
 POLL_S = 0.05
@@ -89,8 +90,9 @@ class ReplicaComparison:
     def _read_copies(self, nodes: Sequence[str], keys: Sequence[str]) -> None:
         """Read all `keys` on each node, and note the nodes that refuse."""
         has_batches = self._backend.supports("get_all")
-        for _ in range(2):  # A node that the recovery phase has just paused may refuse once.
-            unread = {node: [key for key in keys if not self._of_copy[node, key]] for node in nodes}
+        # A node that the recovery phase has just paused may refuse once, and refused keys must not hide the others.
+        for order in (keys, keys[::-1]):
+            unread = {node: [key for key in order if not self._of_copy[node, key]] for node in nodes}
             if has_batches:
                 self._read({node: batch_reads(unread[node]) for node in nodes})
             else:
@@ -109,12 +111,12 @@ class ReplicaComparison:
             if self._wait(node, watched, self._settling_s / WRITES_WHILE_SETTLING):  # Most copies are that quick.
                 self._read_again(node, differing[WATCHED_KEYS:])
                 continue
-            if acknowledged_writes_survive(self._backend.evidence()).verdict is Verdict.INVALID:
+            if self._is_invalid():
                 self._skipped[node] = ALREADY_INVALID
                 return None
             since_s = self._backend.now_s
             self._new_keys.clear()
-            if not self._wait(node, watched, self._timeout_s, until=lambda: self._shown_new_keys(node)):
+            if not self._await_new_key(node, watched):
                 return self._as_stuck(node, watched)
             # The node may apply writes in parallel, or have one log for each range of keys.
             if not self._wait(node, watched, self._settling_s) and self._confirm(node, watched, since_s):
@@ -122,8 +124,24 @@ class ReplicaComparison:
             self._read_again(node, differing[WATCHED_KEYS:])
         return None
 
+    def _is_invalid(self) -> bool:
+        checkable = without_shared_keys(without_uncheckable_reads(self._backend.evidence()))
+        return acknowledged_writes_survive(checkable).verdict is Verdict.INVALID
+
+    def _await_new_key(self, node: str, watched: Sequence[str]) -> bool:
+        """Return whether the node agrees or shows a new write. One that works through a backlog gets more time."""
+        seen = []
+        while (values := [read.value for key in watched for read in self._of_copy[node, key].values()]) not in seen:
+            seen.append(values)
+            if self._wait(node, watched, self._timeout_s, until=lambda: self._shown_new_keys(node)):
+                return True
+        return False
+
     def _as_stuck(self, node: str, watched: Sequence[str]) -> str | None:
         key, *_ = self._differing(node, watched)
+        if not self._send_reads({node: self._local_reads([key])}):
+            self._skipped[node] = "was behind, and then refused local reads"
+            return None
         problem = f"showed no new write in its own copy for {self._timeout_s:.0f} s, and still differs at {key}"
         if self._backend.guarantees.get("synchronous_replication") == "false":  # Its replicas have no deadline.
             self._skipped[node] = problem
@@ -142,7 +160,7 @@ class ReplicaComparison:
         self._read_again(node, watched)
         if not self._differing(node, watched):
             return False
-        if acknowledged_writes_survive(backend.evidence()).verdict is not Verdict.INVALID:
+        if not self._is_invalid():
             self._skipped[node] = "differed, but the last reads failed or met a late write"
         return True
 
