@@ -8,8 +8,8 @@ import math
 from bench.cluster.cluster import Cluster
 from bench.core.analysis.other_clients import unrecorded_writes
 from bench.core.operations import Access, Outcome, Response
-from bench.core.timeline import FaultBegan, Stopped
-from bench.workloads.key_value.requests import DeleteAll, Item
+from bench.core.timeline import FaultBegan, KeysExposed, Stopped
+from bench.workloads.key_value.requests import DeleteAll, Item, SetAll
 
 OWN_PREFIXES = ("end-", "probe-")
 """The keys that the recovery phase and the probes write, each only once."""
@@ -25,7 +25,8 @@ def release_earlier_keys(cluster: Cluster, ended_s: float) -> None:
     rewritten = {key for op in writes if op.invoked_s > ended_s for key in op.request.objects}
     earlier = [op for op in writes if op.invoked_s <= ended_s]
     keys = {key for op in earlier for key in op.request.objects if not unrecorded.shared_patterns(key)}
-    own = {key for key in keys if key.startswith(OWN_PREFIXES)}
+    named = {key for exposure in evidence.records(KeysExposed) for key in exposure.keys}
+    own = {key for key in keys - named if key.startswith(OWN_PREFIXES)}
     if own:
         cluster.share_keys(*sorted(own))
     cluster.backend.state.expose_keys(keys - own)
@@ -37,13 +38,16 @@ def release_earlier_keys(cluster: Cluster, ended_s: float) -> None:
         isinstance(record, FaultBegan | Stopped) and record.at_s > ended_s for record in evidence.timeline
     )
     if others and acknowledged and not was_disturbed and cluster.read_newest(acknowledged[-1]) is None:
-        _record_deletions(cluster, sorted(others))
+        _record_reset(cluster, sorted(others), ended_s)
 
 
-def _record_deletions(cluster: Cluster, keys: list[str]) -> None:
+def _record_reset(cluster: Cluster, keys: list[str], since_s: float) -> None:
+    """Record the state in which the fixture left each key, as a write at some time after `since_s`."""
     cluster.annotate("a fixture emptied the database")
-    client = next(cluster.backend.client_numbers)
     node = cluster.history.writes[-1].node
     for key in keys:
-        number = cluster.history.invoked(client, node, DeleteAll((Item(key),)), cluster.now_s)
+        client = next(cluster.backend.client_numbers)
+        value = cluster.read_newest(key)
+        write = DeleteAll((Item(key),)) if value is None else SetAll((Item(key, value),))
+        number = cluster.history.invoked(client, node, write, since_s)
         cluster.history.completed(number, Response(Outcome.OK), cluster.now_s)

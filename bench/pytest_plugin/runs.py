@@ -201,6 +201,7 @@ class ClusterRun:
         before = self._ending_with_test()
         yield
         self._left_by_fixture[name] = [phrase for phrase in self._ending_with_test() if phrase not in before]
+        self.check_fixtures([name])  # A test that requests the fixture in its body gets no other check.
 
     def _ending_with_test(self) -> list[str]:
         """Return a phrase for each fault, application and group of clients that the next recovery phase ends."""
@@ -218,7 +219,8 @@ class ClusterRun:
             if left := self._left_by_fixture.get(name):
                 problem = f"the fixture {name} cannot keep {left[0]} for several tests"
                 reason = "each test ends all faults, applications and clients"
-                pytest.fail(f"{problem}: {reason}; give that fixture function scope", pytrace=False)
+                with as_test_outcome():
+                    raise UserError(f"{problem}: {reason}; give that fixture function scope")
 
     def after_subtest(self, error: BaseException | None) -> None:
         """Keep the error of the first failed subtest, which becomes the outcome of a test that raises none itself."""

@@ -44,6 +44,7 @@ pytestmark = pytest.mark.cluster(system="redis", nodes=1)
 def db(shared_cluster):
     db = redis.Redis(*shared_cluster.client_address("n1"))
     db.flushall()
+    db.set("a", "seed")
     return db
 
 @pytest.mark.parametrize("key", ["a", "b", "a"])

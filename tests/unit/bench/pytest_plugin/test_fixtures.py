@@ -46,4 +46,5 @@ def test_it(shared_cluster, disturbed, price):
 """
     result = run(pytester, tests)
     assert result.parseoutcomes()[outcome] == 2
+    assert "report this bug" not in result.stdout.str()
     assert ("the fixture disturbed cannot keep" in result.stdout.str()) == (outcome == "errors")
