@@ -631,8 +631,8 @@ class Cluster:
     ) -> ClientGroup:
         """Start background clients that send requests to `nodes` (default: all) at `rate`, until they are stopped.
 
-        `workload` is the name of a workload for `clients` clients, or one operation generator per client. By default
-        they run the system's first workload without retries, which for a store writes unique keys.
+        `workload` is the name of a workload for `clients` clients, or one operation generator per client. Without it,
+        they run the system's first workload, which for a store writes unique keys, and never repeat a request.
 
         With `retries`, a named workload repeats each request until its outcome is final, if the system deduplicates
         writes. Raises UserError for an unknown name.
@@ -676,7 +676,7 @@ class Cluster:
             with cluster.run_clients("register", clients=5):
                 cluster.wait_for_writes(30)
 
-        The block's value is that of `start_clients`.
+        `start_clients` says what the clients send, and returns the block's value. "register" needs compare-and-set.
         """
         return self.injector.must_enter(self._running_clients(workload, **options), "run_clients started no client")
 

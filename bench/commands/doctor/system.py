@@ -79,7 +79,7 @@ def print_checkup(system: SystemSpec, timeout_scale: float | None) -> bool:
     print_lines(out, f"  {PROGRAM} explore --system {shlex.quote(_relative(str(system)))} --for {SEARCH_TIME}")
     if checkup.replica_advice:
         advice = system.definition.config_advice(checkup.replica_advice)
-        print_lines(out, f"the bench cannot see wrong data on a follower; if your system allows it, {advice}")
+        print_lines(out, f"the bench cannot see wrong data on a follower; {advice}")
     if changes := config_changes(system):
         print_lines(out, f"next, if your system has this feature, {changes[0]}")
     return True

@@ -433,19 +433,19 @@ class _Steps:
     def _load_and_check(self) -> str:
         self._load()
         self._check()
-        if self._hides_copies():
-            self.replica_advice = self._system.definition.local_read_advice
+        self.replica_advice = self._advice_on_copies()
         requests = list(self._cluster.history)
         return f"no violation in {counted(len(requests), 'request')}"
 
-    def _hides_copies(self) -> bool:
-        """Return whether the system config lacks a local read, or a node refuses or forwards it."""
+    def _advice_on_copies(self) -> str | None:
+        """Return advice if the system config lacks a local read, or if a node refuses or forwards it."""
+        advice = f"if your system allows it, {self._system.definition.local_read_advice}"
         backend = self._backend
         nodes = backend.state.with_clients(backend.nodes)
         if len(nodes) == 1 or not backend.supports("strong_consistency"):
-            return False
+            return None
         if missing := self._system.definition.missing_capability("local_reads"):
-            return bool(missing.change)  # With shards or without a leader, no change helps.
+            return advice if missing.change else None  # With shards or without a leader, no change helps.
         client = next(backend.client_numbers)
         backend.client_timeouts_s[client] = LOCAL_READ_S * backend.plan.settings.wait_factor
         read = GetAll((self._keys.key,)) if backend.supports("get_all") else Get(self._keys.key)
@@ -453,8 +453,8 @@ class _Steps:
             backend.call(client, node, read)  # Opening a connection can need a majority.
             with backend.processes.faults.applied(self._cluster.others(node), NodeState(paused=True)):
                 if not backend.call(client, node, read).ok:
-                    return True
-        return False
+                    return f"{node} served no local read while the others were paused, so it may forward them; {advice}"
+        return None
 
     def _roll_back(self, copied_value: str) -> str:
         """Restore each node's {data} folder from its backup, and verify that the key reads `copied_value` again.
