@@ -12,7 +12,7 @@ from bench.report.console import console, print_lines
 from bench.runs import store
 from bench.runs.folders import runs_path
 from bench.search.case_options import CaseOptions, find_case
-from bench.search.shrinker import SHRINK_S, Shrinker, as_test_hint, failure_to_shrink
+from bench.search.shrinker import SHRINK_S, OtherViolations, Shrinker, as_test_hint, failure_to_shrink, lacks_only_rate
 from faults.errors import UserError
 
 
@@ -26,7 +26,7 @@ def shrink_command(options: CaseOptions, source: str, round_file: str | None, li
 
     Rounds, steps, faults, nodes, clients and settings are removed while the case fails in the same way. A round becomes
     plain steps if those fail too. The case is then replayed, and stores how often it failed. Ctrl-C keeps the smallest
-    case so far, and exits.
+    case so far, and exits. Any other violation that an attempt proves is listed with its run.
 
     CASE is a file; RUN is an ID from `runs`, a run's folder, or `last`.
     """
@@ -37,8 +37,12 @@ def shrink_command(options: CaseOptions, source: str, round_file: str | None, li
         advice = f"delete faults from the file, or for the bundled node run: {FUZZER} {file} --shrink"
         raise UserError(f"cannot shrink {name}: this command does not reduce faults at fixed times; {advice}")
     runner = prepare_runner(options, name, round_file)
-    failed = failure_to_shrink(out, runner, case, source)
+    others = OtherViolations(out, [case.violation] if case.violation else [])
+    failed = failure_to_shrink(out, runner, case, source, others)
     limit_s = SHRINK_S if limit_ms is None else limit_ms / 1000
-    smallest, replay = Shrinker(out, runner, failed).shrink(limit_s, is_quick=limit_ms is None)
+    reduces = not lacks_only_rate(case)
+    if not reduces:
+        print_lines(out, "this case is already reduced, so only its failure rate is measured")
+    smallest, replay = Shrinker(out, runner, failed, others).shrink(limit_s, is_quick=limit_ms is None, reduces=reduces)
     print_run(out, smallest.finished_run, replay, smallest.result)
     print_lines(out, as_test_hint(smallest))

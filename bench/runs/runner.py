@@ -119,13 +119,15 @@ def run_case(
     on_failure: OnFailure | None = None,
     announce: Announce | None = None,
     until: Callable[[Sequence[CheckResult]], object] | None = None,
+    on_stored: Callable[[Run], object] | None = None,
     **options: Any,
 ) -> Run:
     """Run the case in the "live" or the "simulated" backend. `options` are passed to `prepare_case`.
 
     `announce` is called once a violation is certain, unless the case reports it to its `search`. `until` is
     called with the certain violations so far, and stops the run by returning a true value. In a `search`,
-    the stored case lists only the rounds that ran. For `on_failure`, see `open_run`.
+    the stored case lists only the rounds that ran. `on_stored` gets the run even if it is interrupted. For
+    `on_failure`, see `open_run`.
     """
     spec, test = prepare_case(case, backend=backend, search=search, **options)
     spec = replace(spec, announce=announce)
@@ -141,6 +143,8 @@ def run_case(
         run: Run | None = getattr(session, "run", None)
         if search and spec.case and run and run.coverage.rounds:
             store.write_atomically(run.folder / store.CASE, run.executed_case(spec.case).to_json())
+        if run and on_stored:
+            on_stored(run)
     return session.run
 
 

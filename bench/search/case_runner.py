@@ -4,6 +4,7 @@ import signal
 import threading
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator
+from concurrent.futures import Future
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
@@ -30,6 +31,11 @@ from faults.processes.signals import interrupting
 UNCHANGED_ATTEMPTS = 2
 """The attempts to reproduce a failure that run its case unchanged. Later attempts repeat the case's rounds."""
 MAX_REPEAT = 100
+OnResult = Callable[[CaseResult], None]
+
+
+class CancelledAttempt(KeyboardInterrupt):
+    """An attempt was stopped after it had proved a violation. The argument is its `CaseResult`."""
 
 
 @dataclass(frozen=True)
@@ -51,8 +57,10 @@ class CaseRunner:
     announce: Announce | None = None
     """Called mid-run with a proven violation other than `wanted`. Unused in a search."""
 
-    def record(self, case: Case, on_failure: OnFailure | None = None) -> Run:
-        """Run the case in this process, and store its run whatever the verdict. For `on_failure`, see `open_run`."""
+    def record(
+        self, case: Case, on_failure: OnFailure | None = None, on_stored: Callable[[Run], object] | None = None
+    ) -> Run:
+        """Run the case in this process, and store its run whatever the verdict. For the callbacks, see `run_case`."""
         wanted = case.violation or self.wanted
         return run_case(
             case,
@@ -64,16 +72,17 @@ class CaseRunner:
             diagnose=self.diagnose,
             search=self.search,
             on_failure=on_failure,
+            on_stored=on_stored,
             announce=self.announce,
             until=partial(find_in, wanted=wanted) if wanted else None,
         )
 
-    def run(self, case: Case) -> CaseResult:
+    def run(self, case: Case, on_stored: Callable[[Run], object] | None = None) -> CaseResult:
         """Run the case in this process. Delete the folder of a passed or skipped run, unless `keep_all`."""
         with interrupting():
             if _terminated.is_set():
                 raise KeyboardInterrupt
-            run = self.record(case)
+            run = self.record(case, on_stored=on_stored)
         if run.verdict in (Verdict.VALID, Verdict.SKIPPED) and not self.keep_all:
             store.remove(run.folder)
         result = CaseResult.of(run.executed_case(case) if self.search else case, run)
@@ -83,38 +92,77 @@ class CaseRunner:
             store.write_atomically(run.folder / store.CASE, (case if case.violation else failure.case).to_json())
         return result
 
+    def _attempt(self, case: Case) -> CaseResult:
+        """Run a case that its command may cancel. A cancelled run is kept only if it has proved a violation."""
+        stored: list[Run] = []
+        try:
+            return self.run(case, stored.append)
+        except KeyboardInterrupt:
+            for run in stored:
+                if run.verdict.is_violation:
+                    raise CancelledAttempt(CaseResult.of(case, run)) from None
+                store.remove(run.folder)
+            raise
+
     @contextmanager
     def workers(self) -> Iterator[WorkerPool]:
         """Start workers on this machine. Leaving the block interrupts them. Raises UserError if one dies."""
         # Each cluster needs a process of its own, because a time limit can only interrupt a main thread.
         jobs = self.jobs or most_clusters()
         idle = set[int]()
-        capacity = (lambda _: jobs) if self.jobs else ClusterCount(jobs, idle=idle)
+        awaits_deadlines = self.wanted is not None and self.wanted.verdict == Verdict.OUTAGE
+        capacity = (lambda _: jobs) if self.jobs else ClusterCount(jobs, idle=range(jobs) if awaits_deadlines else idle)
         with shared_events() as events, processes(jobs, _start_worker, capacity) as pool:
             yield replace(pool, events=events, idle=idle)
 
     def run_all(
-        self, cases: Iterable[Case], *, in_order: bool = False, is_time_up: Callable[[], bool] | None = None
+        self,
+        cases: Iterable[Case],
+        *,
+        in_order: bool = False,
+        is_time_up: Callable[[], bool] | None = None,
+        on_result: OnResult | None = None,
     ) -> Generator[CaseResult, None, None]:
-        """Run the cases in parallel on new workers, and yield their results. Closing the generator stops the cases."""
-        with self.workers() as workers:
-            yield from workers.map(self.run, cases, in_order=in_order, is_time_up=is_time_up)
+        """Run the cases in parallel on new workers, and yield their results. Closing the generator stops the cases.
 
-    def reproduce(self, case: Case, is_time_up: Callable[[], bool] | None = None) -> Iterator[CaseResult]:
+        In the end, `on_result` gets each result, including those that were not yielded or whose case was stopped.
+        """
+        submitted: list[Future[CaseResult]] = []
+        try:
+            with self.workers() as workers:
+                submitted = workers.submitted
+                yield from workers.map(self._attempt, cases, in_order=in_order, is_time_up=is_time_up)
+        finally:
+            if on_result:
+                for result in _results_of(submitted):
+                    on_result(result)
+
+    def reproduce(
+        self, case: Case, is_time_up: Callable[[], bool] | None = None, on_result: OnResult | None = None
+    ) -> Iterator[CaseResult]:
         """Rerun the case and yield each result, until it reproduces its violation or the attempts run out.
 
-        If the case stores no violation, any violation counts.
+        If the case stores no violation, any violation counts. For `on_result`, see `run_all`.
         """
         cases = [case] * REPRODUCTION_ATTEMPTS
         if isinstance(case.body, Rounds):
             times = max(2 * case.body.repeat, ROUNDS_PER_ATTEMPT // len(case.body.rounds))
             repeated = case.repeated(min(times, MAX_REPEAT))
             cases[UNCHANGED_ATTEMPTS:] = [repeated] * (REPRODUCTION_ATTEMPTS - UNCHANGED_ATTEMPTS)
-        with closing(self.run_all(cases, is_time_up=is_time_up)) as results:
+        with closing(self.run_all(cases, is_time_up=is_time_up, on_result=on_result)) as results:
             for result in results:
                 yield result
                 if result.find_recurrence(case.violation):
                     return
+
+
+def _results_of(ended: Iterable[Future[CaseResult]]) -> Iterator[CaseResult]:
+    for future in ended:
+        error = future.exception()
+        if error is None:
+            yield future.result()
+        elif isinstance(error, CancelledAttempt):
+            yield error.args[0]
 
 
 _terminated = threading.Event()

@@ -16,7 +16,7 @@ from bench.core.verdict import Verdict
 from bench.runs import case_file
 from bench.runs.manifest import code_digest
 from bench.search.case_result import CaseResult
-from bench.search.case_runner import CaseRunner
+from bench.search.case_runner import CaseRunner, OnResult
 from bench.search.cases import SearchSpace
 from bench.search.context import CaseEvent, SearchContext
 from bench.search.dask_cluster import RemoteRunner, dask_workers, receive, why_incompatible
@@ -274,16 +274,26 @@ class Search:
         # A stored result may come from anybody, so its case is loaded like any other file, for the user's system.
         return case_file.load(self.result.case_file(self.runner.runs, signature), self.space.system)
 
-    def replay(self, signature: str, is_time_up: Callable[[], bool] | None = None) -> Iterator[CaseResult]:
+    def replay(
+        self, signature: str, is_time_up: Callable[[], bool] | None = None, on_result: OnResult | None = None
+    ) -> Iterator[CaseResult]:
         """Rerun the smallest case for this failure signature until it reproduces, and yield each result.
 
         Gives up after `REPRODUCTION_ATTEMPTS`. Failed attempts are added to `totals.failed`.
         """
         case = self.smallest_case(signature)
-        for tried in self.runner.reproduce(case, is_time_up):
+        for tried in self.runner.reproduce(case, is_time_up, on_result):
             result = tried.find_recurrence(case.violation) or tried
             self.totals.failed += result.by_signature()
             yield result
+
+    def add_failure(self, failure: CaseResult) -> None:
+        """Count a violation that an attempt to shrink or replay another one has proved."""
+        self.totals.failed.append(failure)
+        self.totals.note_found(failure.signature)
+        self.result.failing_seeds.setdefault(failure.signature, ranges_of([failure.case.seed]))
+        self.result.failures.setdefault(failure.signature, failure)
+        self.result.save(self.runner.runs)
 
     def keep_smallest(self, signature: str, smallest: CaseResult, replay_command: str) -> None:
         """Save `smallest` as the case for this failure signature, even if shrinking changed its signature."""

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from multiprocessing import resource_tracker
 from multiprocessing.context import SpawnContext, SpawnProcess
 from multiprocessing.managers import SyncManager
-from typing import TypeVar, cast
+from typing import Any, TypeVar, cast
 
 from bench.core.case import Case
 from bench.search.context import CaseEvent
@@ -44,6 +44,8 @@ class WorkerPool:
     """The topic under which Dask's workers publish `events`, or None for local workers."""
     idle: set[int] = field(default_factory=set)
     """The seeds of the running cases that only wait. The search updates the set, and `capacity` may read it."""
+    submitted: list[Future[Any]] = field(default_factory=list)
+    """The tasks of `map`, including those whose results it did not get to yield."""
 
     def map(
         self,
@@ -55,21 +57,26 @@ class WorkerPool:
     ) -> Iterator[T]:
         """Call `run` on each case in the workers. Yield results as they finish, or in case order with `in_order`.
 
-        At most `capacity` cases are in flight. Raises TimeUpError once `is_time_up()`, without waiting for them.
+        At most `capacity` cases run at once. Once `is_time_up()`, yields all finished results and raises TimeUpError.
         """
-        submitted = (self.executor.submit(run, case) for case in cases)
-        running: list[Future[T]] = []
+        waiting = iter(cases)
+        unyielded: list[Future[T]] = []
         while True:
             if is_time_up and is_time_up():
+                yield from [future.result() for future in unyielded if future.done()]
                 raise TimeUpError
+            running = [future for future in unyielded if not future.done()]
+            if ready := [future for future in (unyielded[:1] if in_order else unyielded) if future not in running]:
+                unyielded.remove(ready[0])
+                yield ready[0].result()
+                continue
             free = max(0, self.capacity(len(running)) - len(running))
-            running += itertools.islice(submitted, free)
-            if not running:
+            started = [self.executor.submit(run, case) for case in itertools.islice(waiting, free)]
+            self.submitted.extend(started)
+            unyielded += started
+            if not unyielded:
                 return
-            awaited = running[:1] if in_order else running
-            for future in wait(awaited, POLL_S, FIRST_COMPLETED).done:
-                running.remove(future)
-                yield future.result()
+            wait(running + started, POLL_S, FIRST_COMPLETED)
 
 
 class _Worker(SpawnProcess):

@@ -1,7 +1,7 @@
 """The time budget of shrinking, and the choice of a reliable case among those that `shrink` has reduced."""
 
 import time
-from collections.abc import Generator
+from collections.abc import Generator, Iterable
 from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
@@ -11,6 +11,8 @@ from rich.console import Console
 
 from bench import PROGRAM
 from bench.core.case import Case
+from bench.core.verdict import Anomaly, CheckResult
+from bench.core.violation import StoredViolation, is_covered
 from bench.report import terminal
 from bench.report.console import print_lines, write_report
 from bench.report.progress import showing
@@ -40,7 +42,42 @@ HOPELESS_LEAD = 2
 """A smaller case is dropped once it has passed this many more replays than it has failed. Passes take the longest."""
 
 
-def failure_to_shrink(out: Console, runner: CaseRunner, case: Case, source: str) -> CaseResult:
+class OtherViolations:
+    """Reports each kind of violation that an attempt proves beside the `known` ones, and adds it to the `search`."""
+
+    def __init__(self, out: Console, known: Iterable[StoredViolation], search: Search | None = None) -> None:
+        self._out = out
+        self.known = list(known)
+        self._search = search
+
+    def __call__(self, attempt: CaseResult) -> None:
+        ignored = {name for violation in self.known for name in violation.ignored}
+        if self._search:
+            ignored = set(self._search.result.ignored)
+        for failure in attempt.with_ignored(sorted(ignored)).by_signature():
+            if not (is_covered(failure.signature, ignored) or self._is_known(failure.result)):
+                self._report(failure)
+
+    def _is_known(self, found: CheckResult) -> bool:
+        # A cancelled attempt lacks the final reads, which would tell a lost write from a stale read.
+        symptoms = {violation.signature.symptom for violation in self.known}
+        if found.anomaly is Anomaly.LOST_OR_STALE and symptoms & {Anomaly.LOST_WRITE, Anomaly.STALE_READ}:
+            return True
+        return any(find_in([found], violation) for violation in self.known)
+
+    def _report(self, failure: CaseResult) -> None:
+        self.known.append(failure.wanted)
+        run = failure.finished_run
+        if failure.result == run.decisive:  # `shrink` and `replay` of this run then look for this violation.
+            store.write_atomically(run.folder / store.CASE, failure.case.to_json())
+        write_report(run.folder)
+        found = f"{failure.result.verdict} {failure.signature}"
+        print_lines(self._out, f"an attempt found another violation: {found}; see: {PROGRAM} show {run.stored.id}")
+        if self._search:
+            self._search.add_failure(failure)
+
+
+def failure_to_shrink(out: Console, runner: CaseRunner, case: Case, source: str, others: OtherViolations) -> CaseResult:
     """Return a failed result of the case: the stored run `source` if it matches, or else a new replay.
 
     Raises UserError if the violation does not reproduce.
@@ -50,11 +87,22 @@ def failure_to_shrink(out: Console, runner: CaseRunner, case: Case, source: str)
     earlier = CaseResult.of(case, Run.of_stored(stored)) if stored and stored.case() == case else None
     if earlier and (failed := earlier.find_recurrence(kept)):
         return failed
-    *_, last = follow(out, runner.reproduce(case))
+    attempts: list[CaseResult] = []
+    *_, last = follow(out, runner.reproduce(case, on_result=attempts.append))
     if failed := last.find_recurrence(kept):
+        others.known.append(failed.wanted)
+    for attempt in attempts:
+        others(attempt)
+    if failed:
         return failed
     problem = f"{kept.signature} did not recur" if kept else f"the case is {last.result.verdict}"
     raise UserError(f"nothing to shrink: {problem}; see: {PROGRAM} replay")
+
+
+def lacks_only_rate(case: Case) -> bool:
+    """Return whether shrinking has reduced the case to steps or one round, and then had no time to replay it."""
+    is_reduced = case.original is not None and not has_several_rounds(case)
+    return is_reduced and case.violation is not None and not case.violation.attempts
 
 
 def reserved_s(limit_s: float) -> float:
@@ -71,18 +119,19 @@ def shrink_failures(out: Console, search: Search, limit_s: float) -> None:
     def priority(signature: str) -> tuple[int, float]:
         return failures[signature].result.verdict.rank, search.totals.found_s.get(signature, 0.0)
 
+    others = OtherViolations(out, (failure.wanted for failure in failures.values()), search)
     for signature in sorted(search.result.signatures, key=priority):
         if not failures[signature].is_shrunk and deadline_s - time.monotonic() > QUICK_S:
-            _shrink_failure(out, search, signature, deadline_s)
+            _shrink_failure(out, search, signature, deadline_s, others)
 
 
-def _shrink_failure(out: Console, search: Search, signature: str, deadline_s: float) -> None:
+def _shrink_failure(out: Console, search: Search, signature: str, deadline_s: float, others: OtherViolations) -> None:
     """Shrink and save a case with this signature by the monotonic `deadline_s`. Replay it if no run is stored."""
     if search.stored_failure(signature) is None:
         if search.has_stopped and signature in search.proven:  # Another case's INVALID has interrupted this one.
             return
         with suppress(TimeUpError):
-            list(follow(out, search.replay(signature, lambda: time.monotonic() > deadline_s)))
+            list(follow(out, search.replay(signature, lambda: time.monotonic() > deadline_s, others)))
     failure = search.stored_failure(signature)
     if failure is None:
         print_lines(out, f"not shrinking {signature}: no replay reproduced this failure signature")
@@ -90,30 +139,32 @@ def _shrink_failure(out: Console, search: Search, signature: str, deadline_s: fl
     if len(search.result.signatures) > 1:
         print_lines(out, f"shrinking {signature}")
     with preserving_interrupt():  # Ctrl-C saves the smallest case so far, and then ends the command.
-        smallest, replay = Shrinker(out, search.runner, failure).shrink(deadline_s - time.monotonic())
+        smallest, replay = Shrinker(out, search.runner, failure, others).shrink(deadline_s - time.monotonic())
         search.keep_smallest(signature, replace(smallest, is_shrunk=True), replay)
 
 
 class Shrinker:
     """Shrinks the case of a stored run, and saves each better case beside that run."""
 
-    def __init__(self, out: Console, runner: CaseRunner, failed: CaseResult) -> None:
+    def __init__(self, out: Console, runner: CaseRunner, failed: CaseResult, others: OtherViolations) -> None:
         self._out = out
-        self._runner = runner
+        others.known.append(failed.wanted)
+        self._run_all = partial(replace(runner, wanted=failed.wanted).run_all, on_result=others)
         self._found = failed
         self._smallest = failed
 
-    def shrink(self, limit_s: float, *, is_quick: bool = True) -> tuple[CaseResult, str]:
+    def shrink(self, limit_s: float, *, is_quick: bool = True, reduces: bool = True) -> tuple[CaseResult, str]:
         """Shrink for up to `limit_s` or until Ctrl-C. Return the best case's result and the command that replays it.
 
-        With `is_quick`, reduction stops after `QUICK_S` if the case is down to one round or to steps.
+        With `is_quick`, reduction stops after `QUICK_S` if the case is down to one round or to steps. Without
+        `reduces`, only the failure rate is measured.
         """
         found = self._found
         self._save(found)
         if limit_s > 0:
             deadline_s = time.monotonic() + limit_s
             with suppress(KeyboardInterrupt):
-                progress = self._reduce(found, limit_s / 2, is_quick=is_quick)
+                progress = self._reduce(found, limit_s / 2, is_quick=is_quick) if reduces else ShrinkProgress(found)
                 self._save_most_reliable(fallbacks(progress), deadline_s)
                 self._revert_if_not_reproduced(deadline_s)
         smallest = self._smallest
@@ -129,7 +180,6 @@ class Shrinker:
     def _reduce(self, failed: CaseResult, limit_s: float, *, is_quick: bool) -> ShrinkProgress:
         """Save ever smaller cases until none is left or `limit_s` has passed, and return the last progress."""
         best = ShrinkProgress(failed)
-        runner = replace(self._runner, wanted=failed.wanted)
         began_s = time.monotonic()
 
         def is_time_up() -> bool:
@@ -139,7 +189,7 @@ class Shrinker:
         try:
             with (
                 suppress(TimeUpError),
-                closing(shrink_case(failed, partial(runner.run_all, is_time_up=is_time_up))) as steps,
+                closing(shrink_case(failed, partial(self._run_all, is_time_up=is_time_up))) as steps,
                 showing(self._out, f"shrinking: {_describe_size(failed.case)}", limit_s) as progress,
             ):
                 progress.detail = "Ctrl-C keeps the smallest case so far"
@@ -205,7 +255,7 @@ class Shrinker:
         reproduced = 0
         cases = [case] * RATE_ATTEMPTS
         # In order, because a replay that fails ends sooner, so the first results would overstate the rate.
-        results = self._runner.run_all(cases, in_order=True, is_time_up=lambda: time.monotonic() > deadline_s)
+        results = self._run_all(cases, in_order=True, is_time_up=lambda: time.monotonic() > deadline_s)
         left_s = deadline_s - time.monotonic()
         with closing(results), showing(self._out, "replaying the smallest case", left_s) as progress:
             for result in results:

@@ -31,7 +31,10 @@ FAILING_SEARCH = f"{SHORT_SEARCH} --seeded-bug commit_old_term"
 class _InProcess(Executor):
     def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
         future = Future[T]()
-        future.set_result(fn(*args, **kwargs))
+        try:
+            future.set_result(fn(*args, **kwargs))
+        except KeyboardInterrupt as interrupt:
+            future.set_exception(interrupt)
         return future
 
 
