@@ -93,7 +93,7 @@ def find_in(results: Sequence[CheckResult], wanted: StoredViolation) -> CheckRes
     violations = [result for result in by_precedence(results) if result.verdict == wanted.verdict]
     primary = [result for result in violations if not result.is_secondary] or violations
     with_symptom = (found for found in primary if _has_symptom(found, wanted.signature))
-    alike = (found for found in with_symptom if _has_cause(found, wanted.signature))
+    alike = (found for found in with_symptom if _has_cause(found, wanted.signature) and _is_same_phase(found, wanted))
     repeats = (
         found
         for found in alike
@@ -118,6 +118,16 @@ def _has_cause(result: CheckResult, wanted: FailureSignature) -> bool:
     if not found.faults:  # A wrong response may need no fault. An outage without one is a different bug.
         return result.verdict is not Verdict.OUTAGE
     return not set(wanted.faults).isdisjoint(found.faults)
+
+
+def _is_same_phase(result: CheckResult, wanted: StoredViolation) -> bool:
+    """Return False for an outage of the healed cluster, unless the `wanted` one was such an outage too."""
+    found = result.precondition
+    if result.verdict is not Verdict.OUTAGE or not (wanted.precondition and found) or found.during:
+        return True
+    # A case ends with a restart of all nodes. A cluster that does not survive it has another bug.
+    follows_restart = found.requests and "kill" in found.faults and "kill" not in wanted.precondition.faults
+    return not (wanted.precondition.during or follows_restart)
 
 
 def with_rate(case: Case, runs: Sequence[Run]) -> Case:
@@ -314,11 +324,24 @@ class Reproduction:
             return f"was not reproduced in {attempts}, of which {len(reasons)} proved nothing ({reasons[-1]})"
         return f"was not reproduced in {attempts}"
 
+    def _decision_by_other_attempt(self) -> str | None:
+        """Return a phrase for the deciding attempt, if that ran the original case or had another violation."""
+        if self.outcome is ReplayOutcome.FAILED:
+            other, *_ = self._violations_of(self.failed[0])
+            return f"an attempt had another violation, {other.verdict} '{signature(other)}'"
+        if self._original and self._original.outcome is ReplayOutcome.REPRODUCED:
+            return "the original case (before shrinking) still fails"
+        return None
+
     def lines(self) -> list[str]:
         """Return the outcome with the measurements behind it, and then any other violations."""
         violation = self._violation
         before = f"{violation.reproduced} of {violation.attempts} failed" if violation.attempts else "it failed once"
-        lines = [f"{self.outcome}: '{violation.signature}' {self.summary()}; before, {before}"]
+        measured = f"'{violation.signature}' {self.summary()}; before, {before}"
+        if decision := self._decision_by_other_attempt():
+            lines = [f"{self.outcome}: {decision}", f"  {'in the smallest case, ' if self._original else ''}{measured}"]
+        else:
+            lines = [f"{self.outcome}: {measured}"]
         if violation.precondition:
             lines.append(f"  precondition: {violation.precondition}")
         if self._original and self._original.runs:

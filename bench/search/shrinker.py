@@ -7,6 +7,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from msgspec import structs
 from rich.console import Console
 
 from bench import PROGRAM
@@ -67,6 +68,7 @@ class OtherViolations:
 
     def _report(self, failure: CaseResult) -> None:
         self.known.append(failure.wanted)
+        failure = replace(failure, case=structs.replace(failure.case, found=None))  # That case had the first violation.
         run = failure.finished_run
         if failure.result == run.decisive:  # `shrink` and `replay` of this run then look for this violation.
             store.write_atomically(run.folder / store.CASE, failure.case.to_json())
@@ -166,7 +168,9 @@ class Shrinker:
             with suppress(KeyboardInterrupt):
                 progress = self._reduce(found, limit_s / 2, is_quick=is_quick) if reduces else ShrinkProgress(found)
                 self._save_most_reliable(fallbacks(progress), deadline_s)
-                self._revert_if_not_reproduced(deadline_s)
+                original = self._smallest.case.original
+                if original and (has_several_rounds(original) or not reduces):  # Otherwise it is among the fallbacks.
+                    self._revert_if_not_reproduced(original, deadline_s)
         smallest = self._smallest
         if smallest.case.violation and smallest.run is not found.run:  # Its ID then stands for the smallest case.
             store.write_atomically(smallest.finished_run.folder / store.CASE, smallest.case.to_json())
@@ -230,15 +234,12 @@ class Shrinker:
         needs = f"; its faults: {listed(faults)}" if faults else ""
         print_lines(self._out, f"the smallest case {_describe_rate(best)}{needs}")
 
-    def _revert_if_not_reproduced(self, deadline_s: float) -> None:
-        """Save and measure the case from before shrinking, if the saved one has passed all of its replays."""
-        case = self._smallest.case
-        violation = case.violation
-        if not (case.original and has_several_rounds(case.original)):  # Otherwise `fallbacks` has covered it.
-            return
+    def _revert_if_not_reproduced(self, case: Case, deadline_s: float) -> None:
+        """Save and measure the `case` from before shrinking, if the saved one has passed all of its replays."""
+        violation = self._smallest.case.violation
         if violation and violation.attempts == RATE_ATTEMPTS and not violation.reproduced:
             print_lines(self._out, "it failed only by chance; falling back to the case from before shrinking")
-            original = replace(self._found, case=case.original)
+            original = replace(self._found, case=case)
             self._save(original)
             self._save_most_reliable([original], deadline_s)
 

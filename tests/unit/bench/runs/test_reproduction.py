@@ -102,6 +102,13 @@ def test_the_case_as_it_was_found_has_the_last_word(original: Run, answer: Repla
     reproduction = Reproduction(Case.from_json(CASE.with_violation(KEPT).shrunk_from(found).to_json()))
     list(reproduction.run_attempts(lambda case: original if case == found else run()))
     assert reproduction.outcome is answer
+    assert ("was not reproduced" in reproduction.lines()[0]) == (not reproduction.failed)
+
+
+@pytest.mark.parametrize(("during", "answer"), [(("pause",), ReplayOutcome.REPRODUCED), ((), ReplayOutcome.FAILED)])
+def test_an_outage_after_the_heal_is_another_bug(during: tuple[str, ...], answer: ReplayOutcome) -> None:
+    kept = stored_violation(replace(STUCK, precondition=Precondition(during=("pause",))), Coverage())
+    assert replayed([run(replace(STUCK, precondition=Precondition(during=during)))], kept).outcome is answer
 
 
 def test_the_case_as_it_was_found_cannot_choose_the_system() -> None:
@@ -121,8 +128,9 @@ def test_a_case_without_a_precondition_gets_one_with_its_own_deadline(tmp_path: 
 
 def test_the_next_bug_is_reported_apart() -> None:
     assert replayed([run(STUCK_EARLIER, missed="it timed out")] * 9).lines() == [
+        "failed: an attempt had another violation, OUTAGE 'no writes after cut'",
         (
-            "failed: 'no writes after pause' was not reproduced in 1 attempt, of which 1 proved nothing "
+            "  'no writes after pause' was not reproduced in 1 attempt, of which 1 proved nothing "
             "(another violation may have hidden it (no writes after cut)); before, 6 of 6 failed"
         ),
         "another violation, in 1 of 1 attempt: no writes after cut",
