@@ -80,7 +80,7 @@ def _outages(evidence: Evidence, ready: Ready, calm_since_s: float, calm_until_s
             continue  # An idle cluster need not make progress, and one that refuses writes fails another check.
         known = [polled for polled in polls if polled.at_s <= due_s]
         found = views.disagreements(known[-1], members)
-        reason = f"without a fault, the views differed for {until_s - since_s:.1f} s: {views.summary(found)}"
+        reason = f"with no fault active, the views differed for {until_s - since_s:.1f} s: {views.summary(found)}"
         nodes = tuple(dict.fromkeys(node for disagreement in found for node in disagreement.nodes))
         result = CheckResult(CHECK, Verdict.OUTAGE, reason, due_s, views.describe_disagreements(known, members))
         result = replace(result, nodes=nodes, since_s=since_s, until_s=until_s, signature=liveness.SPLIT_VIEWS)

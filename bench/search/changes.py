@@ -91,8 +91,8 @@ def rank(skips: Iterable[Skipped]) -> list[Change]:
 
 
 def measured_failovers_s(rounds: Iterable[RoundEnded]) -> list[float]:
-    """Return the failover durations in seconds, except from rounds with a modifier or without a known leader."""
-    plain = [ended for ended in rounds if not (ended.round.modifier or ended.has_stand_in)]
+    """Return the failover durations in seconds, from the completed rounds with a known leader and no modifier."""
+    plain = [ended for ended in rounds if not (ended.missed or ended.round.modifier or ended.has_stand_in)]
     return [seconds for ended in plain for seconds in ended.failovers_s]
 
 
@@ -108,8 +108,8 @@ def settings_changes(rounds: Sequence[RoundEnded], min_lags: int = 2) -> Iterato
     """
     seen = snapshots_seen(rounds)
     if len(seen) >= min_lags and not any(seen):
-        reason = f"no lagging node was seen to receive a snapshot in {counted(len(seen), 'attempt')}"
-        advice = "if the system allows it, keep fewer log entries, and check compacts_after and keeps_entries"
+        reason = f"no lagging node reported or logged a snapshot in {counted(len(seen), 'attempt')}"
+        advice = "if it got none, keep fewer log entries, and check compacts_after and keeps_entries"
         yield Change(f"{reason}; {advice}", (Skipped("the installation of snapshots", reason),))
     failovers_s = measured_failovers_s(rounds)
     if len(failovers_s) >= MIN_FAILOVERS and median_low(failovers_s) > SLOW_FAILOVER_S:

@@ -309,7 +309,8 @@ class RecoveryChecklist:
         if not own:
             return CheckState.INCONCLUSIVE, "was sent no new write"
         if self.awaits_write(node):
-            return CheckState.REFUSED, f"acknowledged no new write, although other nodes do ({own[-1].reason})"
+            others = ", although other nodes do" if self.acknowledged_writes() else ""
+            return CheckState.REFUSED, f"acknowledged no new write{others} ({own[-1].reason})"
         written_s = min((op.completed_s for op in self._writes if op.ok), default=math.inf)
         if math.isinf(written_s):
             return CheckState.INCONCLUSIVE, "could not be checked, because no node acknowledged a new write"
@@ -371,7 +372,9 @@ class RecoveryChecklist:
         failure = f"{listed(sorted(writers))} acknowledged no write"
         if paused := sorted(set(self.voters).difference(majorities[-1].nodes)):
             failure = f"with {listed(paused)} paused by the bench, {failure}"
-        detail = f"did not complete a majority: {failure} ({tried[-1].reason})"
+        # Without a leader, the fault can be that of any node of this majority.
+        problem = "was in a majority that failed" if self.may_be_leaderless() else "did not complete a majority"
+        detail = f"{problem}: {failure} ({tried[-1].reason})"
         if any(self._evidence.records(timeline.Evicted)):
             detail += "; if a member has returned as a learner, report it in `learners` of [status]"
         return CheckState.REFUSED, detail

@@ -183,7 +183,7 @@ def failovers(*seconds: float, modifier: str = "") -> RoundEnded:
 @pytest.mark.parametrize(
     ("rounds", "advice"),
     [
-        pytest.param([lag(is_seen=False)] * 2, "no lagging node was seen to receive a snapshot in 2", id="no snapshot"),
+        pytest.param([lag(is_seen=False)] * 2, "no lagging node reported or logged a snapshot in 2", id="no snapshot"),
         pytest.param([lag(is_seen=False)], "continue", id="one miss"),
         pytest.param([lag(is_seen=False), lag(is_seen=False), lag(is_seen=True)], "continue", id="one snapshot"),
         pytest.param([failovers(5, 6), failovers(9)], "a failover took 6.0 s (median of 3)", id="slow failovers"),
