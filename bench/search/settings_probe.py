@@ -4,10 +4,9 @@ from pathlib import Path
 
 from bench.api import Cluster, RoundContext, fault_round
 from bench.core.case import LoadSize, PlannedRound, Settings
-from bench.runs.runner import Run
+from bench.runs.runner import Run, run_case
 from bench.scenarios.round_helpers import fall_behind
 from bench.scenarios.rounds import ROUNDS
-from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace
 from bench.search.changes import MIN_FAILOVERS, impossible
 from bench.systems.spec import SystemSpec
@@ -36,7 +35,7 @@ def lagging_node(cluster: Cluster, context: RoundContext) -> None:
 def probe_settings(system: SystemSpec, runs: Path, timeout_scale: float | None) -> Run | None:
     """Run a case that measures failover time and snapshot transfer, with the settings that a search would use.
 
-    Returns None if the bench cannot identify the system's leader, cut its links or write to it.
+    It stops at its first violation. Returns None if the bench cannot identify the system's leader, cut its links or write to it.
     """
     definition = system.definition
     if impossible(system, "settings", (*NEEDS, "workload")):
@@ -46,4 +45,6 @@ def probe_settings(system: SystemSpec, runs: Path, timeout_scale: float | None) 
     space = SearchSpace(system=system, timeout_scale=timeout_scale).with_rounds(ROUNDS.values(), nodes)
     failovers = [PlannedRound("failover", seed) for seed in range(MIN_FAILOVERS)]
     case = space.case_of(0).with_body(rounds=(*failovers, PlannedRound("lagging_node")), load=LoadSize())
-    return CaseRunner(runs, name="doctor", round_file=Path(__file__)).record(case)
+    return run_case(
+        case, runs=runs, backend="live", name="doctor", round_file=Path(__file__), diagnose=False, until=bool
+    )

@@ -37,7 +37,7 @@ skipped: partitions, so a node that never rejoins can pass these steps; and data
 
 
 def print_checkup(system: SystemSpec, timeout_scale: float | None) -> bool:
-    """Try the system config on a cluster and print each step. Return whether all passed; if so, also time failovers."""
+    """Try the system config on a cluster and print each step. Then time failovers. Return whether all passed."""
     fetch_programs(system)
     out = console()
     with out.status("starts") as spinner:
@@ -74,8 +74,9 @@ def print_checkup(system: SystemSpec, timeout_scale: float | None) -> bool:
     else:
         print_lines(out, "not measured: failovers and snapshots, which need a leader, partitions and writes")
         print_lines(out, SKIPPED_WITHOUT_DATA if system.definition.why_unsupported("workload") else SKIPPED)
-    found = f", but the measuring run was {probe.verdict}" if probe and probe.verdict.is_violation else ""
-    print_lines(out, f"the system config works{found}; search for bugs with")
+    if probe and probe.verdict.is_violation:
+        return False
+    print_lines(out, "the system config works; search for bugs with")
     print_lines(out, f"  {PROGRAM} explore --system {shlex.quote(_relative(str(system)))} --for {SEARCH_TIME}")
     if checkup.replica_advice:
         advice = system.definition.config_advice(checkup.replica_advice)
@@ -95,12 +96,18 @@ def _print_probe(out: Console, probe: Run, system: SystemSpec) -> None:
     for name, results in ("failovers", failovers), ("snapshot for a lagging node", snapshots):
         print_lines(out, f"{name}: {', '.join(results) or 'not measured'}")
     for ended in rounds:
-        if ended.missed:
+        if ended.missed and not ended.stopped_at_violation:
             print_lines(out, f"  {ended.phrase}")
     if probe.verdict.is_violation or probe.verdict is Verdict.ERROR or not rounds:
         print_lines(out, f"the measuring run is {probe.verdict}: {probe.decisive.reason}")
+        if probe.verdict is Verdict.OUTAGE and not snapshots:
+            settings = probe.stored.manifest.plan.settings
+            scale = f"raise timeout_scale in the system config, which is {settings.timeout_scale:g}"
+            advice = f"if its elections are that slow, shorten the system's election timeout, or {scale}"
+            print_lines(out, f"the deadline for a failover is {settings.deadline_s:g} s; {advice}")
         print_lines(out, f"to see it: {PROGRAM} show {probe.stored.id}")
-    print_lines(out, "\nskipped: power loss and most other faults, so a store with bugs can pass these steps")
+    if not probe.verdict.is_violation:
+        print_lines(out, "\nskipped: power loss and most other faults, so a store with bugs can pass these steps")
 
 
 def _print_step(out: Console, result: StepResult) -> None:

@@ -107,7 +107,9 @@ def check_up(
         body = Steps(nodes=len(cluster.nodes), steps=tuple(steps.executed))
         case = Case(system=str(system), workload=spec.manifest.workload, settings=cluster.plan.settings, body=body)
         replay = _reproduce(case, found, runs)
-    return Checkup(outcome.verdict is Verdict.VALID, session.folder, notes, other, replay, steps.replica_advice)
+    return Checkup(
+        outcome.verdict is Verdict.VALID and not found, session.folder, notes, other, replay, steps.replica_advice
+    )
 
 
 def _reproduce(case: Case, found: CheckResult, runs: Path) -> Replay:
