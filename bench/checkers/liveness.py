@@ -30,7 +30,7 @@ from bench.core.capabilities import NOT_LIVE
 from bench.core.case import Settings
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
-from bench.core.operations import Access, Operation
+from bench.core.operations import Access, Operation, Outcome
 from bench.core.timeline import (
     BareMajority,
     BenchStalled,
@@ -71,6 +71,10 @@ PROOF_DEADLINES = 1.5
 """How long the probes need to prove an outage even if they start late, in deadlines."""
 MAX_RESPONSES = 4
 NEEDS_PAUSED_NODE = 'if writes need the paused nodes by design, add to the system config: unsupported = ["pause"]'
+SLOW_ELECTION = (
+    "the deadline for a failover is {:g} s; if the system's election timeout is about that long, shorten it, "
+    "or raise timeout_scale in the system config"
+)
 DURATION = re.compile(r" after [\d.]+ s")
 """The part of an error that differs between otherwise equal responses."""
 LIMIT_MARGIN = 1.2
@@ -334,8 +338,9 @@ def _has_failed_on_bare_majority(outage: Outage, evidence: Evidence) -> bool:
 def _with_responses_and_advice(outage: Outage, evidence: Evidence) -> CheckResult:
     """Return the outage's result with the nodes' responses and, where safe, how to tolerate it in the system config."""
     causes = _likely_causes(outage, evidence)
-    details = (*outage.result.details, *_responses(outage, evidence))
-    result = replace(outage.result, details=details)
+    result = _with_responses(outage, evidence)
+    if _awaits_election(outage, evidence):
+        result = replace(result, advice=(SLOW_ELECTION.format(evidence.settings.deadline_s),))
     ended_s = outage.since_s + outage.lasted_s
     is_undecided = evidence.guarantees.get("by_design") != "nothing-else"
     if math.isinf(ended_s) and is_undecided and _has_failed_on_bare_majority(outage, evidence):
@@ -361,26 +366,58 @@ def _needed_restart(since_s: float, ended_s: float, evidence: Evidence) -> bool:
     return any(ended.outcome is StallOutcome.SERVED_AFTER_RESTART for ended in during)
 
 
-def _responses(outage: Outage, evidence: Evidence) -> Iterator[str]:
-    """Yield report lines with each node's last role, and its most common responses during the outage.
+def _awaits_election(outage: Outage, evidence: Evidence) -> bool:
+    """Return whether the majority of a configured system had no known leader at the deadline."""
+    if outage.result.check != CHECK or any(evidence.traces.values()) or len(outage.result.nodes) == 1:
+        return False
+    return leaders_between(evidence, outage.due_s, outage.due_s).isdisjoint(outage.result.nodes)
 
-    The outage's nodes come first, because a terminal shows only a few lines.
-    """
-    counts: dict[str, Counter[str]] = defaultdict(Counter)
+
+def _with_responses(outage: Outage, evidence: Evidence) -> CheckResult:
+    """Return the outage's result with each node's responses, beginning with the node that should have served."""
+    result = outage.result
+    requests: dict[str, list[Operation]] = defaultdict(list)
+    redirects = Counter[str | None]()
     for op in evidence.history:
         if outage.since_s <= op.invoked_s <= outage.due_s:
-            error = ": ".join(filter(None, (op.reason, op.response.message)))
-            outcome = "ok" if op.is_final else DURATION.sub("", error)
-            counts[op.node][f"{op.request.function}: {outcome}"] += 1
-    last_statuses = {status.node: status for status in evidence.records(Status) if status.at_s <= outage.due_s}
-    for node in sorted(counts, key=lambda node: (node not in outage.result.nodes, node)):
-        status = last_statuses.get(node)
-        if status is None or status.role == "Unknown":
-            yield f"requests to {node} until the deadline"
+            requests[op.node].append(op)
+            redirects[op.response.redirect_to] += 1
+    leaders = leaders_between(evidence, outage.due_s, outage.due_s)
+
+    def blame(node: str) -> tuple[bool, bool, int, bool]:
+        # A follower's refusals are ordinary. A node that leaves a request in doubt has tried to serve it.
+        has_tried = any(op.outcome is Outcome.UNKNOWN for op in requests.get(node, ()))
+        return node in result.nodes, node in leaders, redirects[node], has_tried
+
+    ranked = sorted(sorted(requests), key=blame, reverse=True)
+    if not ranked:
+        return result
+    first, *others = (_describe_responses(requests[node], outage.due_s, evidence) for node in ranked)
+    if result.signature == SPLIT_VIEWS or all(op.is_final for op in requests[ranked[0]]):
+        details = (*result.details, *first)  # The statuses show this outage, and the responses do not.
+    else:
+        details = (*first, *result.details)
+    nodes = tuple(sorted(result.nodes, key=blame, reverse=True))
+    return replace(result, nodes=nodes, details=(*details, *itertools.chain(*others)))
+
+
+def _describe_responses(requests: Sequence[Operation], due_s: float, evidence: Evidence) -> list[str]:
+    """Return report lines with one node's last role and its most common responses, the failures first."""
+    node = requests[0].node
+    statuses = [status for status in evidence.records(Status) if status.node == node and status.at_s <= due_s]
+    role = ""
+    if statuses and statuses[-1].role != "Unknown":
+        role = f" (last seen as {statuses[-1].role}{in_term(statuses[-1].term)})"
+    failures = Counter[str]()
+    successes = Counter[str]()
+    for op in requests:
+        if op.is_final:
+            successes[f"{op.request.function}: ok"] += 1
         else:
-            yield f"requests to {node} (last seen as {status.role}{in_term(status.term)}) until the deadline"
-        for response, count in counts[node].most_common(MAX_RESPONSES):
-            yield f"{count:7} x {response}"
+            error = ": ".join(filter(None, (op.reason, op.response.message)))
+            failures[f"{op.request.function}: {DURATION.sub('', error)}"] += 1
+    responses = [*failures.most_common(), *successes.most_common()][:MAX_RESPONSES]
+    return [f"requests to {node}{role} until the deadline", *(f"{count:7} x {text}" for text, count in responses)]
 
 
 def recovery_deadline_s(settings: Settings) -> float:

@@ -33,6 +33,8 @@ MIN_EVIDENCE_ROWS = 6
 """The rows reserved for events and log lines, even if headlines and notes fill the screen."""
 MIN_LOG_LINES = 3
 MAX_DETAILS = 4
+MAX_OUTAGE_DETAILS = 6
+"""Enough for all responses of the node that should have served."""
 MAX_FAULTS = 6
 
 
@@ -105,7 +107,8 @@ def _with_few_details(result: CheckResult, view: RunView, explanation: Explanati
     details = list(result.details)
     if result.verdict is Verdict.CRASH:  # A traceback ends with its cause.
         return replace(result, details=tuple(_first(details[::-1], MAX_DETAILS)[::-1]))
-    return replace(result, details=tuple(_first(details, MAX_DETAILS)))
+    limit = MAX_OUTAGE_DETAILS if result.verdict is Verdict.OUTAGE else MAX_DETAILS
+    return replace(result, details=tuple(_first(details, limit)))
 
 
 def _first(lines: list[str], limit: int, indent: str = "") -> list[str]:

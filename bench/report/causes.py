@@ -18,9 +18,9 @@ from dataclasses import dataclass, replace
 
 from bench.checkers.liveness import RECOVERY
 from bench.checkers.notes import causes_since_s
-from bench.core.analysis.periods import DECIMALS, disturbances, fault_periods, with_permanent_strands
+from bench.core.analysis.periods import DECIMALS, Period, disturbances, fault_periods, with_permanent_strands
 from bench.core.evidence import Evidence, TraceRecord
-from bench.core.operations import Operation, Outcome
+from bench.core.operations import Access, Operation, Outcome
 from bench.core.text import phrases
 from bench.core.text.events import (
     Event,
@@ -32,9 +32,19 @@ from bench.core.text.events import (
     of_probes,
     of_traces,
 )
-from bench.core.timeline import Exited, FaultBegan, Killed, Logged, Record, ScenarioFailed, Started
+from bench.core.timeline import (
+    Converged,
+    Exited,
+    FaultBegan,
+    Killed,
+    Logged,
+    Record,
+    RoundEnded,
+    ScenarioFailed,
+    Started,
+)
 from bench.core.verdict import CheckResult, Verdict
-from faults.kinds import Pause, PowerLoss
+from faults.kinds import Cut, Pause, PowerLoss, Stop
 from faults.phrases import counted, times
 
 WRAP_COLUMNS = 100
@@ -201,6 +211,8 @@ def _with_essentials(result: CheckResult, evidence: Evidence, events: Sequence[E
     since_s = causes_since_s(result, evidence)
     periods = with_permanent_strands(fault_periods(evidence.timeline))
     lasting_s = {period.since_s for period in periods if period.overlaps(since_s, since_s)}
+    if result.verdict is Verdict.OUTAGE and (lag := _lag_of_previous_round(evidence, since_s)):
+        lasting_s |= {lag.since_s, lag.until_s}
     elections = [event for event in events if event.kind is EventKind.ELECTED]
 
     def is_essential(event: Event) -> bool:
@@ -209,6 +221,26 @@ def _with_essentials(result: CheckResult, evidence: Evidence, events: Sequence[E
         return event.is_essential or (result.verdict is Verdict.FAILED and event in elections[-2:])
 
     return [event._replace(is_essential=is_essential(event)) for event in events]
+
+
+def _lag_of_previous_round(evidence: Evidence, until_s: float) -> Period | None:
+    """Return the fault under which a node missed the most writes in the last round before `until_s`, if any.
+
+    A round ends once a majority serves, so a node that never caught up shows only when the next round needs it.
+    """
+    starts_s = [ended.since_s for ended in evidence.records(RoundEnded) if ended.at_s <= until_s]
+    if not starts_s:
+        return None
+    converged_s = [record.since_s for record in evidence.records(Converged) if record.at_s <= until_s]
+    since_s = max(starts_s + converged_s)
+    written_s = [op.completed_s for op in evidence.history if op.ok and op.request.access is Access.WRITE]
+
+    def missed_writes(period: Period) -> int:
+        return sum(period.since_s < at_s < period.until_s for at_s in written_s)
+
+    faults = (period for period in fault_periods(evidence.timeline) if since_s <= period.since_s < until_s)
+    outages = (period for period in faults if isinstance(period.fault, Cut | Pause | Stop))
+    return max(filter(missed_writes, outages), key=missed_writes, default=None)
 
 
 def _relevant(result: CheckResult, events: Sequence[Event]) -> Iterator[Event]:

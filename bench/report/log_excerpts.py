@@ -35,6 +35,7 @@ LIVE_LINE = re.compile(r"(?P<node>\S+) +(?P<at_s>\d+\.\d{4}) (?=[A-Z]+ )(?:INFO 
 SIMULATED_LINE = re.compile(r" *(?P<at_s>\d+\.\d{4})  (?P<node>\S+) +(?P<text>.*)")
 FRAME = re.compile(r"\s+at ")
 PYTHON_LIBRARY_FRAME = re.compile(r'  File ".*/lib/python3[.\d]*/(?!\w+-packages/)')
+RUST_RUNTIME_FRAME = re.compile(r"\s*\d+: +(0x\w+ - )?(<?(std|core|alloc)::|_*rust(_begin|c\b)|<\S+ as core::)")
 TIMESTAMP = re.compile(r"\[?(\d{4}[-/]\d\d[-/]\d\d[T ]|\d\d \w{3} \d{4} )\d\d:\d\d:\d\d[\d.,:+Z-]*\]?\s+")
 MAX_COMPARED_CHARS = 500
 WORD = re.compile(r"(?<![\w/-])[^\W\d]++(?:-[^\W\d]++)*+(?![\w/-])")
@@ -103,6 +104,8 @@ def node_excerpt(log: Sequence[LogLine], evidence: Evidence, result: CheckResult
     ranked = _new_lines((line for line in log if line.node in nodes and line.at_s <= read_until_s), evidence, fault_s)
     if not ranked:
         return Excerpt({})
+    if result and result.verdict is Verdict.OUTAGE and result.nodes:
+        ranked = _with_node_first(ranked, result.nodes[0], (limit or LINES) * 2 // 3)
     shown = sorted(ranked[: limit or LINES], key=lambda new: new.line.at_s)
     heading = "distinct log lines" if fault_s is None else f"new log lines since the fault at {fault_s:.4f}"
     if len(shown) < len(ranked):
@@ -118,6 +121,12 @@ class NewLine(NamedTuple):
     is_repeat: bool
     """Whether the pattern has also followed a fault of an earlier round or test."""
     severity: int
+
+
+def _with_node_first(ranked: Sequence[NewLine], node: str, count: int) -> list[NewLine]:
+    """Move up to `count` lines of the node that should have served to the front. The others' errors keep some room."""
+    own = [new for new in ranked if node in new.nodes][:count]
+    return [*own, *(new for new in ranked if new not in own)]
 
 
 def _suspected_fault_s(evidence: Evidence, result: CheckResult | None, until_s: float) -> float | None:
@@ -152,7 +161,9 @@ def _new_lines(log: Iterable[LogLine], evidence: Evidence, fault_s: float | None
         if not later or lines[0].at_s < healthy_until_s:
             continue
         is_repeat = len(later) < len(lines)
-        severity = _severity(later[0].message, pattern) - 2 * is_repeat
+        severity = _severity(later[0].message, pattern)
+        if is_repeat:
+            severity -= 2
         if lines[0].at_s < ready_s:  # The cluster started despite this line.
             severity = min(severity, 0)
         if severity >= 0:
@@ -221,7 +232,24 @@ def _around_panic(lines: list[LogLine], count: int) -> list[str]:
     if panic is None:
         return _readable_lines(_without_library_frames(lines[-LINES:]))[-count:]
     before = LINES_BEFORE_PANIC if count >= STACK_LINES else 0
-    return _readable_lines(lines[max(0, panic - before) : panic + count])[:count]
+    return _readable_lines(_without_rust_runtime(lines[max(0, panic - before) :]))[:count]
+
+
+def _without_rust_runtime(lines: Iterable[LogLine]) -> Iterator[LogLine]:
+    """Drop the frames with which every Rust backtrace begins, and the same panic in further threads."""
+    panics = set()
+    is_dropped = False
+    is_message_next = False
+    for line in lines:
+        _, is_panic, place = line.message.partition("panicked at ")
+        if is_panic:
+            is_dropped = place in panics
+            panics.add(place)
+        elif not (is_message_next or FRAME.match(line.message)):  # Those lines continue the previous one.
+            is_dropped = bool(RUST_RUNTIME_FRAME.match(line.message))
+        is_message_next = place.endswith(":")
+        if not is_dropped:
+            yield line
 
 
 def _without_library_frames(lines: Iterable[LogLine]) -> Iterator[LogLine]:
