@@ -35,7 +35,8 @@ def lagging_node(cluster: Cluster, context: RoundContext) -> None:
 def probe_settings(system: SystemSpec, runs: Path, timeout_scale: float | None) -> Run | None:
     """Run a case that measures failover time and snapshot transfer, with the settings that a search would use.
 
-    It stops at its first violation. Returns None if the bench cannot identify the system's leader, cut its links or write to it.
+    It stops at its first violation. Returns None if the bench cannot identify the system's leader,
+    cut its links or write to it.
     """
     definition = system.definition
     if impossible(system, "settings", (*NEEDS, "workload")):

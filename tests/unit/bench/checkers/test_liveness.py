@@ -140,6 +140,16 @@ LED = up(n1=leads(1.0, None))
 # A leader
 
 
+@pytest.mark.parametrize("leader", ["n2", None])
+def test_an_outage_begins_with_the_node_that_should_have_served(leader: str | None) -> None:
+    responses = {"n1": REFUSED, "n2": REFUSED, "n3": LOST}
+    history = [operation(at_s, PUT, responses[node], node) for at_s in range(1, 20) for node in THREE]
+    statuses = [Status(0.5, leader, 0.5, "Leader", 2)] if leader else []
+    result = check(*history, timeline=[*(Started(0, node) for node in THREE), *statuses], traces={})
+    assert result.details[0].startswith(f"requests to {leader or 'n3'} ")
+    assert any("10 s" in line and "election timeout" in line for line in result.advice) == (leader is None)
+
+
 def test_leaderless_majority_fails_at_the_deadline() -> None:
     result = check()
     assert result.verdict == Verdict.OUTAGE

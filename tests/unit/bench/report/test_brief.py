@@ -7,13 +7,13 @@ import pytest
 from bench.core.case import PlannedRound
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Response
-from bench.core.timeline import Killed, Record, Remark, RoundEnded
+from bench.core.timeline import Converged, Killed, Record, Remark, RoundEnded
 from bench.core.verdict import CheckResult, Verdict
 from bench.report.brief import events
 from bench.report.causes import MAX_ESSENTIAL_EVENTS, Explanation, explain
 from bench.workloads.key_value.requests import Get, Put
 from faults.kinds import Pause, PowerLoss, Reset, Strand
-from tests.unit.bench.records import active, in_order, links
+from tests.unit.bench.records import NODES, active, in_order, links
 
 WRITE = Operation(0, "n1", Put("x", "2"), Response(Outcome.OK), 20, 20.1)
 READ = Operation(1, "n1", Get("x"), Response(Outcome.OK), 900, 900.1)
@@ -37,6 +37,14 @@ def test_the_shortest_explanation_has_the_operations_and_each_fault_since_the_la
     power_loss = *active(PowerLoss(("n1",)), 30, 31), Killed(30.1, "n1")
     resets = *active(Reset(links=links("n2->n3")), 40, 40), *active(Reset(links=links("n2->n3")), 50, 50)
     assert times_s(explained(*pauses, *power_loss, *resets, has_traces=has_traces)) == [11, 12, 20, 30, 40, 50, 900]
+
+
+@pytest.mark.parametrize(("records", "shown"), [((), [19, 21, 31]), ((Converged(25, 24, NODES),), [31])])
+def test_an_outage_shows_the_fault_that_left_a_node_behind(records: tuple[Record, ...], shown: list[float]) -> None:
+    rounds = RoundEnded(30, 10, PlannedRound("passed")), RoundEnded(60, 30, PlannedRound("failed"))
+    pauses = *active(Pause("n1"), 11, 12), *active(Pause("n2"), 19, 21), *active(Pause("n3"), 31)
+    outage = CheckResult("check", Verdict.OUTAGE, "", 42, since_s=32)
+    assert times_s(explain(outage, Evidence((WRITE,), {}, in_order(*rounds, *pauses, *records)), 60)) == shown
 
 
 def test_a_strand_for_ever_of_an_earlier_round_is_shown_until_its_link_is_reset() -> None:

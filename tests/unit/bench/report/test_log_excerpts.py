@@ -31,6 +31,20 @@ def test_a_crash_shows_the_panic_with_its_stack() -> None:
     assert shown(log, Started(2, "n1"), result=crash) == ["panic: out of range", "raft.commitTo", "log.go:326"]
 
 
+def test_a_rust_panic_is_shown_once_with_the_frame_of_the_program() -> None:
+    panic = ["thread 'worker' panicked at src/log.rs:7:9:", "no entry"]
+    runtime = ["   0: rust_begin_unwind", "      at /rustc/std/panicking.rs:6", "   1: core::panicking::panic_fmt"]
+    own = ["   2: store::log::append", "      at ./src/log.rs:7:9"]
+    log = [LogLine("n1", 1, text) for text in (*panic, *panic, *runtime, *own)]
+    crash = CheckResult("check", Verdict.CRASH, "", 1.5, nodes=("n1",))
+    assert shown(log, result=crash, most=4) == [*panic, *map(str.strip, own)]
+
+
+def test_an_outage_prefers_the_lines_of_the_node_that_should_have_served() -> None:
+    log = [CAUSE, LogLine("n2", 41, "ERROR not the leader"), LogLine("n1", 42, "waiting for a lock")]
+    assert shown(log, most=2) == ["n3: ERROR could not append", "n1: waiting for a lock"]
+
+
 def test_a_short_python_traceback_keeps_the_frame_of_the_program() -> None:
     own = ['  File "/db/main.py", line 33, in recover', "    json.loads(line)"]
     library = ['  File "/usr/lib/python3.11/json/decoder.py", line 355, in decode', "    raise error", "    ^^^^^"]
