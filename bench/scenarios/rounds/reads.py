@@ -121,16 +121,22 @@ def read_on_replaced_leader(cluster: Cluster, context: RoundContext, old: str) -
 def new_leader_reads(cluster: Cluster, context: RoundContext) -> None:
     """Cut the leader off right after a write, and read while slow links delay its successor's first commit.
 
-    This finds a new leader that serves reads before it has applied the writes of the previous term.
+    The successor's voters lag, so that commit takes several round trips, and confirming a read takes only one. This
+    finds a new leader that serves reads before it has applied the writes of the previous term.
     """
-    old = context.choose_leader()
-    others = cluster.others(old)
-    delay_all_links(cluster, latency_ms=50)
-    cluster.wait_for_writes()
-    context.partition(old)
-    cut_s = cluster.now_s
-    cluster.wait_for_writes(on=others)
-    observe_early_reads(cluster, context, others, cut_s)
+    old, near, shared, far = context.divide()
+    context.mode = Mode.REFUSE  # It drops the delayed messages, which would tell the successor of the last commit.
+    context.partition(far)
+    cluster.wait_for_writes(10)
+    # A follower that forwards a write learns of its commit before the client does.
+    is_known = cluster.supports("leader", "one_leader")
+    with context.load.only_reading(cluster.others(old)) if is_known else contextlib.nullcontext():
+        delay_all_links(cluster, latency_ms=50)
+        cluster.wait_for_writes(5)
+        context.partition(near)
+        cut_s = cluster.now_s
+    cluster.wait_for_writes(on=shared + far)
+    observe_early_reads(cluster, context, shared + far, cut_s)
 
 
 @fault_round(needs=["kill"], sources="redisraft#18, bitcask#82, scylladb#15243", nodes=1)
