@@ -1,7 +1,7 @@
-"""The order in which a search runs its rounds: the simplest first, then every family, then each for its share.
+"""The order in which a search runs its rounds: the simplest first, then every round once, then each for its share.
 
-A bug that one fault reveals should be reported with one fault, so the `OPENING_ROUNDS` come first. Each round family
-then runs without a modifier. Later runs usually get a modifier that is new to the round.
+A bug that one fault reveals should be reported with one fault, so the `OPENING_ROUNDS` come first. Each other round
+then runs once without a modifier. Later runs usually get a modifier that is new to the round.
 
 A case begins with a list of the rounds that it can run, and chooses the next one when the last has ended. The choice
 depends on what all cases have run so far, so the run stores the rounds that it has run, and those replay.
@@ -24,8 +24,6 @@ RUN_COST_S = 3.0
 NEW_FAULT_WEIGHT = 6
 NEW_FAMILY_WEIGHT = 4
 """The minimum weights of a round with an untried kind of fault or request, and of an untried family."""
-EARLY_RUNS = 2
-"""A round runs at most this often until every family (a round with all its variants) has run once."""
 ROUNDS_BEFORE_OVERLAP = 10
 """The number of different rounds that begin before `overlapping_faults`, whose findings are the hardest to read."""
 JITTER = 0.5
@@ -89,8 +87,7 @@ class Order:
             candidates = [spec for spec in candidates if spec.name != overlapping_faults.__name__]
         families = {spec.family for spec in executed}
         faults = {need for spec in executed for need in spec.needs}
-        if any(spec.family not in families for spec in candidates):
-            candidates = [spec for spec in candidates if executions[spec.name] < EARLY_RUNS]
+        candidates = [spec for spec in candidates if spec.name in untried] or candidates
 
         def cost(spec: RoundSpec) -> float:
             weight = spec.weight

@@ -101,14 +101,14 @@ def test_a_short_search_runs_every_family_that_applies(first_seed: int) -> None:
 
 
 @pytest.mark.parametrize("first_seed", [0, 100, 1234])
-def test_every_fault_comes_early_and_every_family_before_a_third_run(first_seed: int) -> None:
+def test_every_fault_comes_early_and_every_round_before_a_second_run(first_seed: int) -> None:
     space = space_of(nodes=5, faults="-full_disk")
     cases = searched(space, first_seed, cases=12)
     early_needs = {need for case in cases[:3] for name in case for need in ROUNDS[name].needs}
     assert early_needs >= {need for spec in space.rounds for need in spec.needs if need in FAULT_NAMES}
     names = [name for case in cases for name in case if ROUNDS[name].place == "any"]
-    third_run = next(place for place, name in enumerate(names) if names[:place].count(name) == 2)
-    assert {ROUNDS[name].family for name in names[:third_run]} == {ROUNDS[name].family for name in names}
+    second_run = next(place for place, name in enumerate(names) if name in names[:place])
+    assert set(names[:second_run]) == set(names)
 
 
 @pytest.mark.parametrize("first_seed", [0, 1234, 9000])
