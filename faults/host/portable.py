@@ -139,6 +139,7 @@ def claimed_name(port: int) -> Iterator[None]:
     """Lock the port number by binding an abstract Unix socket, if supported. Raises OSError if it is already locked.
 
     The lock is scoped to the network namespace, like a port. `linux` takes it too, so both can run side by side.
+    A bundled node that is started by hand looks for this name, and skips the port.
     """
     with socket.socket(socket.AF_UNIX) as claim:
         try:

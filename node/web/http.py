@@ -104,11 +104,24 @@ def allowed_hosts(config: Config, listeners: Sequence[socket.socket]) -> frozens
     return normalize_hosts(hosts)
 
 
+def _is_reserved(port: int) -> bool:
+    """Return whether a bench holds the port for a link, whose proxy does not listen at its start or during a cut."""
+    with socket.socket(socket.AF_UNIX) as claim:
+        try:
+            claim.bind(f"\0raft-bench-port-{port}")
+        except OSError as error:
+            return error.errno == errno.EADDRINUSE
+    return False
+
+
 def bind(host: str, port: int | FirstFree, purpose: str) -> socket.socket:
     """Listen on `port`, or on the first free port for a `FirstFree`. Raises ConfigError on failure."""
     first, attempts = (port, 1) if isinstance(port, int) else (port.port, MAX_PORT_ATTEMPTS)
     reason = ""
     for candidate in range(first, first + attempts):
+        if isinstance(port, FirstFree) and _is_reserved(candidate):
+            reason = f"cannot listen on {host}:{candidate} for {purpose} (a bench has reserved it)"
+            continue
         listener = socket.socket()
         # Otherwise the connections of a killed node would keep it from getting its port again.
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
