@@ -215,7 +215,7 @@ def test_a_leaderless_node_that_ignores_its_peers_is_an_outage(node: str, tmp_pa
 
     run = run_register(tmp_path, scenario, "", SHORT_TIMEOUTS)
     assert run.verdict is Verdict.OUTAGE
-    assert f"{node} did not complete a majority" in run.decisive.reason
+    assert f"{node} was in a majority that failed" in run.decisive.reason
 
 
 def test_the_data_is_read_again_after_a_pause_that_may_have_caused_an_election(tmp_path: Path) -> None:

@@ -118,7 +118,8 @@ class LiveNode(LiveProgram):
             if not hint and not self._cluster.lifecycle.has_been_ready:
                 hint = self._system.why_exited_early(self.plan)
             printed = incarnation.printed()
-            reasons = "; ".join(filter(None, (startup_error(printed), hint)))
+            error = startup_error(printed) if len(printed.splitlines()) > 1 else ""  # A single line follows anyway.
+            reasons = "; ".join(filter(None, (error, hint)))
             why = f": {reasons}" if reasons else ""
             raise DidNotStartError(
                 f"{self.name} did not start{why}; last output: {last_lines(printed)}\nits log: {self.log}"

@@ -378,7 +378,7 @@ def test_restart_raises_if_the_node_refuses_to_start(cluster: LiveCluster) -> No
     cluster.kill(victim)
     for file in cluster.backend.processes[victim].plan.data.glob("raft.db*"):
         file.write_bytes(b"no database")
-    with pytest.raises(DidNotStartError, match=f"{victim} did not start; last output: konsul: .*raft.db is damaged"):
+    with pytest.raises(DidNotStartError, match=f"{victim} did not start.* konsul: .*raft.db is damaged"):
         cluster.restart(victim)
     cluster.restart(victim, wipe=True)
     cluster.wait_until(lambda: cluster.status(victim), "the wiped node responds")
