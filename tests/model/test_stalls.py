@@ -7,6 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from bench.api import Cluster, Pause, Rate, Verdict, WaitTimeoutError, peer_links
+from bench.cluster.recovery.phase import RecoveryPhase
 from tests.model.backend import ModelBackend
 from tests.model.experiment import KEY, Experiment, FaultKind, Noise, RunExperiment, Step
 from tests.model.strategies import LONG, STORES, optional_fields, sample, with_fields
@@ -117,3 +118,22 @@ def test_a_system_config_can_declare_a_slow_failover(run: RunExperiment, line: s
     result = run(Experiment(Design(Shape.LEADER, election_s=9, config_line=line), (), UNSCALED, script=script))
 
     assert result.verdict == verdict, str(result)
+
+
+@pytest.mark.parametrize("is_in_block", [True, False])
+def test_a_failed_wait_gets_probes_only_while_its_fault_lasts(
+    run: RunExperiment, is_in_block: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Just after a heal, a deposed primary could acknowledge a probe and lose it, which the test has not caused."""
+
+    def script(cluster: Cluster) -> None:
+        if is_in_block:
+            with cluster.network.isolated("n1"):
+                cluster.wait_until(lambda: False, timeout_s=1)
+        cluster.network.isolate("n1")
+        cluster.wait_until(lambda: False, timeout_s=1)
+
+    probed = []
+    monkeypatch.setattr(RecoveryPhase, "probe_majority", lambda _: probed.append(True))
+    run(Experiment(Design(Shape.ASYNCHRONOUS, fields=LEADER), (), UNSCALED, script=script))
+    assert bool(probed) != is_in_block
