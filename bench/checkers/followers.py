@@ -2,6 +2,7 @@
 
 import itertools
 import math
+from collections.abc import Sequence
 
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
@@ -29,16 +30,37 @@ def followers_serve(refused: Operation, evidence: Evidence, healed_s: float) -> 
     for measured in evidence.records(ServiceMeasured):
         if (measured.function, measured.access) == kind and refused.node in measured.nodes:
             return measured.followers_serve
-    roles = {start.node: start.role for start in evidence.records(Started) if start.node not in evidence.spares}
-    nodes = {refused.node, *(node for node in roles if roles[node] == roles.get(refused.node, roles[node]))}
-    alike = (op for op in evidence.history if (op.request.function, op.request.access) == kind)
-    served = [op for op in alike if op.ok and op.node in nodes]
-    if nodes == {op.node for op in served if op.completed_s < evidence.derive(_first_disturbance_s)}:
+
+    peers = _nodes_of_same_role(refused.node, evidence)
+    served = []
+    for op in evidence.history:
+        if op.ok and op.node in peers and (op.request.function, op.request.access) == kind:
+            served.append(op)
+    # Before the first disturbance there was one leader, so the other nodes have served as followers.
+    disturbed_s = evidence.derive(_first_disturbance_s)
+    if peers == {op.node for op in served if op.completed_s < disturbed_s}:
         return True
-    pauses_s = (bare.since_s for bare in evidence.records(BareMajority) if bare.since_s >= healed_s)
+    return _have_served_concurrently(served, healed_s, evidence)
+
+
+def _nodes_of_same_role(node: str, evidence: Evidence) -> set[str]:
+    """Return `node` and the initial members with its role in the system config. A spare is compared with them all."""
+    roles = {start.node: start.role for start in evidence.records(Started) if start.node not in evidence.spares}
+    if node not in roles:
+        return {node, *roles}
+    return {other for other, role in roles.items() if role == roles[node]}
+
+
+def _have_served_concurrently(served: Sequence[Operation], healed_s: float, evidence: Evidence) -> bool:
+    """Return whether two nodes of the healed cluster served at about the same time, so that one was a follower."""
+    # Once the recovery phase pauses nodes, an old and a new leader can respond in quick succession.
+    pauses_s = [bare.since_s for bare in evidence.records(BareMajority) if bare.since_s >= healed_s]
     paused_s = min(pauses_s, default=math.inf)
-    pairs = itertools.pairwise(op for op in served if healed_s <= op.invoked_s < paused_s)
-    return any(one.node != other.node and other.completed_s - one.completed_s < CONCURRENT_S for one, other in pairs)
+    undisturbed = [op for op in served if healed_s <= op.invoked_s < paused_s]
+    for one, other in itertools.pairwise(undisturbed):
+        if one.node != other.node and other.completed_s - one.completed_s < CONCURRENT_S:
+            return True
+    return False
 
 
 def leaders_between(evidence: Evidence, since_s: float, until_s: float) -> set[str]:

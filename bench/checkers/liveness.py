@@ -117,6 +117,7 @@ def healthy_majority_is_available(evidence: Evidence) -> list[CheckResult]:
     is_traced = any(record["event"] == "membership" for trace in evidence.traces.values() for record in trace)
     suspected, examined_s = _find_outages(evidence, is_traced=is_traced)
     if not any(suspected) and any(evidence.records(Probed)):
+        # A system may serve the bench's small probes, and none of the test's own requests.
         hidden, _ = _find_outages(_without_probes(evidence), is_traced=False)
         suspected += filter(None, hidden)
     outages = [outage for outage in suspected if outage is not None]
@@ -573,38 +574,68 @@ def _find_unserved(majority: Majority, kind: Access, shard_key: str, evidence: E
     """
     deadline_s = evidence.settings.deadline_s
     long_wait_s = WAIT_SHARE * deadline_s
+    operations = requests_of_kind(kind, shard_key, evidence)
+    # Any node's response counts as service, but only the failures of the healthy nodes count against it.
+    served_s = sorted(op.completed_s for op in operations if op.is_final)
+    nodes = nodes_with_clients(majority, evidence)
+    attempts = []
+    for attempt in _unserved_attempts(operations, long_wait_s):
+        if attempt.node in nodes and majority.since_s <= attempt.at_s < majority.until_s:
+            attempts.append(attempt)
+    attempts.sort(key=lambda attempt: attempt.at_s)
+
+    for streak in _streaks(attempts, served_s, evidence):
+        since_s, ended_s = _time_without_service(streak, served_s, evidence)
+        interval = Majority(max(since_s, majority.since_s), min(ended_s, majority.until_s), majority.nodes)
+        if streak[-1].at_s < interval.since_s + deadline_s:  # The clients were served, or stopped trying, in time.
+            continue
+        overdue = _overdue_requests(streak, _due_s(interval.since_s, evidence), interval.until_s, long_wait_s)
+        if not overdue:  # Latency or a frozen bench has extended the deadline.
+            continue
+        if overdue.keys() != nodes:  # The node that was not tried may have been a working leader.
+            yield None
+            continue
+        problem = f"served none of {counted(len(streak), kind.value)}"
+        if shard_key:
+            problem += f" for the shard of the key {shard_key}"
+        cited = [overdue[node] for node in sorted(overdue)]
+        yield _outage(interval, f"no {kind.value}s", problem, evidence, cited, has_ended=math.isfinite(ended_s))
+
+
+def requests_of_kind(kind: Access, shard_key: str, evidence: Evidence) -> list[Operation]:
+    """Return the operations of this kind. With `shard_key`, return only those of that key."""
     operations = [op for op in evidence.history if op.request.access is kind]
     if shard_key:
-        operations = [op for op in operations if shard_key in op.request.objects]
-    served_s = sorted(op.completed_s for op in operations if op.is_final)
-    served_s.append(math.inf)
-    with_clients = majority.nodes - {start.node for start in evidence.records(Started) if not start.has_clients}
-    attempts = [
-        attempt
-        for attempt in _unserved_attempts(operations, long_wait_s)
-        if attempt.node in with_clients and majority.since_s <= attempt.at_s < majority.until_s
-    ]
-    attempts.sort(key=lambda attempt: attempt.at_s)
+        return [op for op in operations if shard_key in op.request.objects]
+    return operations
+
+
+def nodes_with_clients(majority: Majority, evidence: Evidence) -> frozenset[str]:
+    """Return the majority without the nodes that no client connects to, such as arbiters."""
+    return majority.nodes - {start.node for start in evidence.records(Started) if not start.has_clients}
+
+
+def _time_without_service(streak: Sequence[_Attempt], served_s: Sequence[float], evidence: Evidence) -> Interval:
+    """Return since when the streak's clients have waited, and when the next request was served, or infinity."""
+    # A `put` that waits for a leader sends nothing. The bench's probes stand in for it, from the start of that wait.
     waits_s = evidence.derive(waits_before_probes)
-    for streak in _streaks(attempts, served_s, evidence):
-        next_success = bisect.bisect(served_s, streak[0].at_s)
-        wanted_s = min(waits_s.get(attempt.operation.client, attempt.at_s) for attempt in streak)
-        since_s = max(wanted_s, majority.since_s, served_s[next_success - 1] if next_success else 0.0)
-        if streak[-1].at_s < since_s + deadline_s:
-            continue
-        due_s = _due_s(since_s, evidence)
-        ended_s = served_s[next_success]
-        interval = majority._replace(since_s=since_s, until_s=min(ended_s, majority.until_s))
-        unserved = (tried for tried in streak if tried.has_failed or tried.at_s + long_wait_s <= interval.until_s)
-        overdue = {attempt.node: attempt.operation for attempt in unserved if attempt.at_s >= due_s}
-        if overdue.keys() == with_clients:
-            problem = f"served none of {counted(len(streak), kind.value)}"
-            if shard_key:
-                problem += f" for the shard of the key {shard_key}"
-            cited = [overdue[node] for node in sorted(overdue)]
-            yield _outage(interval, f"no {kind.value}s", problem, evidence, cited, has_ended=math.isfinite(ended_s))
-        elif overdue:
-            yield None
+    since_s = min(waits_s.get(attempt.operation.client, attempt.at_s) for attempt in streak)
+    position = bisect.bisect(served_s, streak[0].at_s)
+    if position > 0:  # Another client may have been served during that wait.
+        since_s = max(since_s, served_s[position - 1])
+    return since_s, served_s[position] if position < len(served_s) else math.inf
+
+
+def _overdue_requests(
+    streak: Sequence[_Attempt], due_s: float, until_s: float, long_wait_s: float
+) -> dict[str, Operation]:
+    """Return each node's last request that was sent after the deadline, and failed or waited long before `until_s`."""
+    overdue = {}
+    for attempt in streak:
+        has_waited = attempt.at_s + long_wait_s <= until_s
+        if attempt.at_s >= due_s and (attempt.has_failed or has_waited):
+            overdue[attempt.node] = attempt.operation
+    return overdue
 
 
 def _streaks(attempts: Sequence[_Attempt], served_s: Sequence[float], evidence: Evidence) -> Iterator[list[_Attempt]]:

@@ -258,31 +258,56 @@ def _node_notes(result: CheckResult, evidence: Evidence, since_s: float, at_s: f
 
 def _bench_notes(result: CheckResult, evidence: Evidence, since_s: float, at_s: float) -> Iterator[str]:
     """Yield notes on how the bench, an overloaded machine or a hung client may have caused the violation."""
+    yield from _machine_notes(result, evidence, at_s)
+    yield from _proxy_notes(result, evidence, since_s, at_s)
+    if INTERRUPTED.search(" ".join((result.reason, *result.details))):
+        yield "the bench's interception may have caused that EINTR; install signal handlers with SA_RESTART"
+    if note := _hung_client_note(evidence, at_s):
+        yield note
+
+
+def _machine_notes(result: CheckResult, evidence: Evidence, at_s: float) -> Iterator[str]:
+    """Yield notes on the bench's own failures, its freezes and an overload."""
     # The bench notices its own failure only afterwards.
     failures = [failure for failure in evidence.records(BenchFailed) if failure.at_s <= at_s + RECENT_WINDOW_S]
     for failure in failures[-MAX_NOTES_OF_A_KIND:]:
         yield f"at {failure.at_s:.4f} {failure.detail}"
+
+    # A freeze just before an outage can have started its election.
     recent_s = (result.since_s or at_s) - RECENT_WINDOW_S
     stalls = [stall for stall in evidence.records(BenchStalled) if recent_s <= stall.at_s and stall.since_s <= at_s]
     for stall in stalls[-MAX_NOTES_OF_A_KIND:]:
         yield f"until {stall.at_s:.4f} the bench {stall.phrase}"
+
+    # A lack of CPU can explain a missed deadline, but no wrong response.
     loads = [load for load in evidence.records(Overloaded) if recent_s <= load.at_s <= at_s]
     if loads and result.verdict is Verdict.OUTAGE:
         yield f"the machine had a load average of {loads[-1].load_per_core:.0f} per core; replay when it is idle"
+
+
+def _proxy_notes(result: CheckResult, evidence: Evidence, since_s: float, at_s: float) -> Iterator[str]:
+    """Yield notes on the ways in which this run's links differed from a real network."""
     if bypass := bypass_reason(evidence):
         yield bypass
-    yield from (record.effect for record in evidence.records(NoPacketDrops))
+    for record in evidence.records(NoPacketDrops):
+        yield record.effect
+
+    # A response that the proxy has dropped can fail a request, but cannot make one wrong.
     half_closes = [record for record in evidence.records(HalfClosed) if record.at_s <= at_s]
     if half_closes and result.verdict in (Verdict.FAILED, Verdict.OUTAGE):
         yield half_closes[-1].effect
-    faults = (period.fault for period in cluster_fault_periods(evidence) if period.overlaps(since_s, at_s))
-    if any(isinstance(fault, Cut) and fault.mode is Mode.HOLD for fault in faults):
-        yield HOLD_NOTE
-    if INTERRUPTED.search(" ".join((result.reason, *result.details))):
-        yield "the bench's interception may have caused that EINTR; install signal handlers with SA_RESTART"
+
+    for period in cluster_fault_periods(evidence):
+        if isinstance(period.fault, Cut) and period.fault.mode is Mode.HOLD and period.overlaps(since_s, at_s):
+            yield HOLD_NOTE
+            break
+
+
+def _hung_client_note(evidence: Evidence, at_s: float) -> str | None:
+    """Return a note on the first request that ignored its timeout. Its client then sent nothing more."""
     timeout_s = evidence.settings.client_timeout_s
-    pending = (op for op in evidence.history if math.isinf(op.completed_s))
-    hung = next((op for op in pending if op.invoked_s + timeout_s + HUNG_MARGIN_S < at_s), None)
-    if hung is not None:
-        waited = f"client {hung.client} waited for {hung.node} past its timeout of {timeout_s:g} s"
-        yield f"{waited}; if that is your own client in `cluster.record`, set a timeout on its connection"
+    for op in evidence.history:
+        if math.isinf(op.completed_s) and op.invoked_s + timeout_s + HUNG_MARGIN_S < at_s:
+            waited = f"client {op.client} waited for {op.node} past its timeout of {timeout_s:g} s"
+            return f"{waited}; if that is your own client in `cluster.record`, set a timeout on its connection"
+    return None

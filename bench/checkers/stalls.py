@@ -16,7 +16,7 @@ from bench.core.analysis.periods import Period, after_awake, awake_between, clus
 from bench.core.case import Settings
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
-from bench.core.timeline import FaultBegan, FaultEnded, ShardsFound, Started
+from bench.core.timeline import FaultBegan, FaultEnded, ShardsFound
 from bench.core.verdict import CheckResult, Verdict
 from faults.kinds import SlowDisk
 from faults.links import CLIENT
@@ -47,18 +47,20 @@ def service_resumes_during_faults(evidence: Evidence) -> list[CheckResult]:
     stall = next((stall for stall in _stalls(evidence) if not waive(stall, evidence)), None)
     if stall is None:
         return []
+    # The stall may have gone on after the heal, or outlasted the deadline. It is then a proven outage.
     decided = [*liveness.healthy_majority_is_available(evidence), liveness.service_recovers(evidence)]
     return [] if any(result.verdict.is_violation for result in decided) else [stall.result]
 
 
 def _stalls(evidence: Evidence) -> Iterator[Outage]:
+    """Yield the stalls that lasted until a heal, for each majority, kind of request and shard."""
     faults = [period for period in cluster_fault_periods(evidence) if not period.is_instant]
     shard_keys = [key for found in evidence.records(ShardsFound) for key in found.keys]
     for ended in evidence.records(FaultEnded):
         healed = next((period for period in faults if period.until_s == ended.at_s), None)
         if healed is None or healed.until_s - healed.since_s < MIN_FAILOVER_S:
             continue
-        until_s = ended.at_s - ended.healing_s
+        until_s = ended.at_s - ended.healing_s  # A heal takes time, and a response during it may be due to it.
         for majority in evidence.derive(_connected_majorities):
             if not majority.since_s < until_s <= majority.until_s:
                 continue
@@ -69,6 +71,7 @@ def _stalls(evidence: Evidence) -> Iterator[Outage]:
 
 
 def _connected_majorities(evidence: Evidence) -> list[Majority]:
+    """Return the majorities that the run would have had without its slow links and disks."""
     slow = [period.fault for period in evidence.derive(liveness.slowdowns)]
     timeline = (record for record in evidence.timeline if not (isinstance(record, FaultBegan) and record.fault in slow))
     return list(majorities(replace(evidence, timeline=tuple(timeline))))
@@ -77,48 +80,102 @@ def _connected_majorities(evidence: Evidence) -> list[Majority]:
 def _final_stall(majority: Majority, access: Access, shard_key: str, evidence: Evidence) -> Outage | None:
     """Return the stall with which the majority's interval ends, or None if it has none that outlasts a failover."""
     until_s = majority.until_s
-    sent = [op for op in evidence.history if op.request.access is access and op.invoked_s < until_s]
-    if shard_key:
-        sent = [op for op in sent if shard_key in op.request.objects]
-    served_s = max([majority.since_s, *(op.completed_s for op in sent if op.is_final and op.completed_s <= until_s)])
-    unserved = [op for op in sent if op.completed_s > served_s]
+    served_s, unserved = _requests_after_last_response(majority, access, shard_key, evidence)
     if not unserved:
         return None
-    waits_s = evidence.derive(liveness.waits_before_probes)
-    since_s = max(served_s, min(waits_s.get(op.client, op.invoked_s) for op in unserved))
-    if access is not Access.WRITE:
-        # A test often heals as soon as the new leader acknowledges a write, before a reader has tried again.
-        since_s = _writes_resumed_s(since_s, until_s, evidence)
-    slow = [period for period in evidence.derive(liveness.slowdowns) if period.overlaps(since_s, until_s)]
-    if any(CLIENT in period.nodes and not period.delay_s and majority.nodes & {*period.nodes} for period in slow):
+    stalled = majority._replace(since_s=_stall_start_s(unserved, served_s, until_s, evidence))
+
+    slow = [period for period in evidence.derive(liveness.slowdowns) if period.overlaps(stalled.since_s, until_s)]
+    if any(_blocks_clients(period, majority) for period in slow):
         return None  # The requests may not have arrived.
+
     allowed_s = failover_s(evidence.settings, evidence.system_timeout_scale)
-    allowed_s += DELAYS_PER_FAILOVER * max((period.delay_s for period in slow), default=0.0)
-    stalled = majority._replace(since_s=since_s)
-    lasted_s = awake_between(evidence.timeline, since_s, until_s)
+    if slow:  # Each step of the election waits for the slow link or disk.
+        allowed_s += DELAYS_PER_FAILOVER * max(period.delay_s for period in slow)
+    lasted_s = awake_between(evidence.timeline, stalled.since_s, until_s)
     if lasted_s <= allowed_s:
         return None
-    faults = [period for period in cluster_fault_periods(evidence) if period.since_s < until_s]
-    disturbed_s = max(majority.since_s, *(period.since_s for period in faults))
-    due_s = after_awake(evidence.timeline, min(since_s, disturbed_s), allowed_s)
-    reports_leaders = bool(leaders_between(evidence, 0.0, until_s)) or any(evidence.traces.values())
-    if reports_leaders and not slow and majority.nodes.isdisjoint(leaders_between(evidence, due_s, due_s)):
-        due_s += SPLIT_VOTE_S
-    if slow:  # The bench sends no probes now, so clients that hang are the only evidence.
-        overdue = (op for op in unserved if op.completed_s >= due_s and not op.response.redirect_to)
-        was_tried = any(op.node in majority.nodes for op in overdue)
+
+    # Requests fail during any failover. Only one that is unserved after it says something about the system.
+    due_s = after_awake(evidence.timeline, min(stalled.since_s, _last_fault_s(majority, evidence)), allowed_s)
+    if slow:  # The bench sends no probes under latency, so it cannot demand a request to each node.
+        was_tried = _has_overdue_request(majority, unserved, due_s)
     else:
-        was_tried = _was_tried(stalled._replace(since_s=due_s), unserved, evidence)
+        if _is_still_electing(majority, due_s, evidence):  # After a split vote, a correct system needs another timeout.
+            due_s += SPLIT_VOTE_S
+        was_tried = _was_tried(majority._replace(since_s=due_s), unserved, evidence)
     if not was_tried:
         return None
-    problem = f"{listed(sorted(majority.nodes))} served no {access.value} for {lasted_s:.1f} s from {since_s:.4f}"
+
+    nodes = tuple(sorted(majority.nodes))
+    problem = f"{listed(nodes)} served no {access.value} for {lasted_s:.1f} s from {stalled.since_s:.4f}"
     advice = f"to decide whether that is an outage, {_remedy(slow, evidence)}"
-    result = CheckResult(
-        CHECK, Verdict.UNKNOWN, f"{problem}, until the test ended its fault", until_s, advice=(advice,)
-    )
-    result = replace(result, nodes=tuple(sorted(majority.nodes)), since_s=since_s)
-    disks = {period.target for period in faults if isinstance(period.fault, SlowDisk) and period.until_s >= until_s}
-    return Outage(result, lasted_s, is_leader_disk_hang=bool(disks & leaders_between(evidence, since_s, until_s)))
+    result = CheckResult(CHECK, Verdict.UNKNOWN, f"{problem}, until the test ended its fault", until_s)
+    result = replace(result, nodes=nodes, since_s=stalled.since_s, advice=(advice,))
+    return Outage(result, lasted_s, is_leader_disk_hang=_has_slow_leader_disk(stalled, evidence))
+
+
+def _requests_after_last_response(
+    majority: Majority, access: Access, shard_key: str, evidence: Evidence
+) -> tuple[float, list[Operation]]:
+    """Return when the interval last had such a request served, or else its start, and the requests open after that."""
+    served_s = majority.since_s
+    sent = []
+    for op in liveness.requests_of_kind(access, shard_key, evidence):
+        if op.invoked_s >= majority.until_s:
+            continue
+        sent.append(op)
+        if op.is_final and op.completed_s <= majority.until_s:
+            served_s = max(served_s, op.completed_s)
+    return served_s, [op for op in sent if op.completed_s > served_s]
+
+
+def _stall_start_s(unserved: Sequence[Operation], served_s: float, until_s: float, evidence: Evidence) -> float:
+    """Return since when a client has waited in vain. The idle time after the last response, `served_s`, is no stall."""
+    # A `put` that waits for a leader sends nothing. The bench's probes stand in for it, from the start of that wait.
+    waits_s = evidence.derive(liveness.waits_before_probes)
+    wanted_s = min(waits_s.get(op.client, op.invoked_s) for op in unserved)
+    since_s = max(served_s, wanted_s)
+    if unserved[0].request.access is Access.WRITE:
+        return since_s
+    # A test often heals as soon as the new leader acknowledges a write, before a reader has tried again.
+    return _writes_resumed_s(since_s, until_s, evidence)
+
+
+def _blocks_clients(fault: Period, majority: Majority) -> bool:
+    """Return whether the fault is between the clients and the majority, and does more than add a known delay."""
+    return CLIENT in fault.nodes and not fault.delay_s and not majority.nodes.isdisjoint(fault.nodes)
+
+
+def _last_fault_s(majority: Majority, evidence: Evidence) -> float:
+    """Return when the last fault of the interval began, which may have started a failover, or the interval's start."""
+    began_s = [period.since_s for period in cluster_fault_periods(evidence) if period.since_s < majority.until_s]
+    return max(majority.since_s, *began_s)
+
+
+def _is_still_electing(majority: Majority, at_s: float, evidence: Evidence) -> bool:
+    """Return whether the system reports its leaders, and the majority had none at that time."""
+    reports_leaders = bool(leaders_between(evidence, 0.0, majority.until_s)) or any(evidence.traces.values())
+    return reports_leaders and majority.nodes.isdisjoint(leaders_between(evidence, at_s, at_s))
+
+
+def _has_overdue_request(majority: Majority, unserved: Sequence[Operation], due_s: float) -> bool:
+    for op in unserved:
+        if op.response.redirect_to:  # That is a follower's correct response.
+            continue
+        if op.node in majority.nodes and op.completed_s >= due_s:
+            return True
+    return False
+
+
+def _has_slow_leader_disk(stalled: Majority, evidence: Evidence) -> bool:
+    """Return whether a leader's disk was slow at the end of the stall, which a system config can declare as expected."""
+    leaders = leaders_between(evidence, stalled.since_s, stalled.until_s)
+    for period in cluster_fault_periods(evidence):
+        is_active = period.since_s < stalled.until_s <= period.until_s
+        if is_active and isinstance(period.fault, SlowDisk) and period.target in leaders:
+            return True
+    return False
 
 
 def _writes_resumed_s(since_s: float, until_s: float, evidence: Evidence) -> float:
@@ -136,12 +193,15 @@ def _was_tried(majority: Majority, unserved: Sequence[Operation], evidence: Evid
     """Return whether the majority's leader, or else each of its nodes, left a request of its interval unserved."""
     tried = set()
     for op in unserved:
-        latest_s = majority.until_s if op.completed_s <= majority.until_s else majority.until_s - RESPONSE_S
+        latest_s = majority.until_s
+        if op.completed_s > majority.until_s:  # A request that was sent just before the heal had no time to succeed.
+            latest_s -= RESPONSE_S
         tried |= {node for node, at_s in op.attempts if majority.since_s <= at_s <= latest_s}
     leaders = majority.nodes & leaders_between(evidence, majority.since_s, majority.since_s)
     if leaders and not any(evidence.records(ShardsFound)):
         return tried >= majority.nodes & leaders_between(evidence, majority.since_s, majority.until_s)
-    return tried >= majority.nodes - {start.node for start in evidence.records(Started) if not start.has_clients}
+    # Without one known leader, any node that was not tried may be the one that serves.
+    return tried >= liveness.nodes_with_clients(majority, evidence)
 
 
 def _remedy(slow: Sequence[Period], evidence: Evidence) -> str:
