@@ -303,6 +303,7 @@ class RecoveryChecklist:
         return CheckState.MET, f"since {self._starts[node].at_s:.4f}"
 
     def _write(self, node: str) -> Result:
+        """Check that the node accepts a new write if followers do, and that it replicates one."""
         if why := self._why_no_write() or self._why_no_requests(node):
             return CheckState.SKIPPED, why
         own = [op for op in self._writes if op.node == node]
@@ -311,21 +312,33 @@ class RecoveryChecklist:
         if self.awaits_write(node):
             others = ", although other nodes do" if self.acknowledged_writes() else ""
             return CheckState.REFUSED, f"acknowledged no new write{others} ({own[-1].reason})"
-        written_s = min((op.completed_s for op in self._writes if op.ok), default=math.inf)
-        if math.isinf(written_s):
+        if not self.acknowledged_writes():
             return CheckState.INCONCLUSIVE, "could not be checked, because no node acknowledged a new write"
+        return self._replication(node)
+
+    def _replication(self, node: str) -> Result:
+        """Check that a new write has reached the node, by the cheapest evidence that the system offers."""
+        # The node has reported the leader's applied index after the write.
+        written_s = min(op.completed_s for op in self._writes if op.ok)
         for converged in self._evidence.records(timeline.Converged):
             if converged.since_s >= written_s and node in converged.nodes:
                 return CheckState.MET, f"had applied it by {converged.at_s:.4f}"
+
+        # A leader has no other node to forward its write to.
         leader = self.membership.leader
-        if leader and node == leader.node and any(op.ok for op in own):
+        has_acknowledged = any(op.node == node for op in self.acknowledged_writes())
+        if leader and node == leader.node and has_acknowledged:
             return CheckState.MET, "acknowledged it as the leader"
+
+        # In these systems a node never forwards a read, so its final reads show what it has.
         guarantees = self._evidence.guarantees
         if guarantees.get("served_by") == "own-copy" or guarantees.get("consistency") == "eventual":
             if self.unread(node):
                 return CheckState.SKIPPED, "its reads decide whether it has the write"
             return CheckState.MET, "returned it from its own copy"
+
         # Any other response proves nothing about this node, which may have forwarded the request.
+        # The last resort is to pause other nodes, until no write can commit without this one.
         if why := self._why_no_bare_majority(node):
             return CheckState.SKIPPED, why
         if self._began.is_short:
@@ -583,38 +596,63 @@ def recovery_checks_pass(evidence: Evidence) -> list[CheckResult]:
     if not rows:
         return []
     *_, ended = evidence.records(RecoveryFinished)
-    refused = [row for row in rows if row.state is CheckState.REFUSED]
-    inconclusive = [row for row in rows if row.state is CheckState.INCONCLUSIVE]
-    skipped = [row for row in rows if row.state in (CheckState.SKIPPED, CheckState.OMITTED)]
-    has_served = any(row.state is CheckState.MET and row.check in SERVICE_CHECKS for row in rows)
-    if ended.stall and ended.outcome is timeline.StallOutcome.NO_MAJORITY:
-        result = CheckResult(CHECK, Verdict.UNKNOWN, f"{ended.stall.reason}; stop fewer nodes")
-    elif ended.stall and ended.outcome is timeline.StallOutcome.CUT_SHORT:
-        reason = f"the recovery phase was cut short after a failure: {ended.stall.reason}"
+    refused = _in_state(rows, CheckState.REFUSED)
+    inconclusive = _in_state(rows, CheckState.INCONCLUSIVE)
+    skipped = _in_state(rows, CheckState.SKIPPED, CheckState.OMITTED)
+
+    if reason := _why_undecidable(ended):
         result = CheckResult(CHECK, Verdict.UNKNOWN, reason)
     elif ended.stall and (refused or inconclusive):
         if service_recovers(evidence).verdict is Verdict.OUTAGE:  # That result has the row, and the outage's length.
             return list(_skipped(skipped))
+        # The stall is waived or unproven, but a run that ends with unchecked members has not earned VALID.
         reason = f"{summarize(refused or inconclusive)}; this stall may be by design, but some members were not checked"
         result = CheckResult(CHECK, Verdict.ERROR, reason)
     elif refused:
         result = CheckResult(CHECK, Verdict.OUTAGE, summarize(refused), ended.at_s, since_s=ended.since_s)
     elif inconclusive:
-        reason = f"{summarize(inconclusive)}; {ADVICE.get(inconclusive[0].check, REPORT_IT)}"
-        lacks_only_rounds = all(row.check is RecoveryCheck.ROUNDS for row in inconclusive)
-        remedies = (Remedy.TIMEOUT_SCALE,) if lacks_only_rounds else ()
-        result = CheckResult(CHECK, Verdict.UNKNOWN if lacks_only_rounds else Verdict.ERROR, reason, remedies=remedies)
-    elif views.have_ignored_partition(evidence) and not has_served:
+        result = _inconclusive_result(inconclusive)
+    elif views.have_ignored_partition(evidence) and not _has_served(rows):
+        # Lists of members that never change would agree in a broken cluster too, and nothing else was checked.
         unchanged = [row for row in rows if row.check is RecoveryCheck.MEMBERS]
         result = CheckResult(CHECK, Verdict.UNKNOWN, f"{summarize(unchanged)}; {LIST_LIVE_MEMBERS}")
     else:
-        members = sorted(row.subject for row in rows if row.check is RecoveryCheck.RESTART)
-        counts = f"{len(rows) - len(skipped)} met"
-        if skipped:
-            counts += f" and {len(skipped)} skipped"
-        reason = f"{counts}, with the members {', '.join(members)}"
-        result = CheckResult(CHECK, Verdict.VALID, reason)
+        result = _valid_result(rows, len(skipped))
     return [result, *_skipped(skipped)]
+
+
+def _in_state(rows: Sequence[ChecklistRow], *states: CheckState) -> list[ChecklistRow]:
+    return [row for row in rows if row.state in states]
+
+
+def _has_served(rows: Sequence[ChecklistRow]) -> bool:
+    return any(row.check in SERVICE_CHECKS for row in _in_state(rows, CheckState.MET))
+
+
+def _why_undecidable(ended: RecoveryFinished) -> str | None:
+    """Return why a stall of this recovery phase says nothing about the system, or None."""
+    if ended.stall is None:
+        return None
+    if ended.outcome is timeline.StallOutcome.NO_MAJORITY:  # The test has stopped nodes that cannot restart.
+        return f"{ended.stall.reason}; stop fewer nodes"
+    if ended.outcome is timeline.StallOutcome.CUT_SHORT:  # The cluster did not get its whole deadline.
+        return f"the recovery phase was cut short after a failure: {ended.stall.reason}"
+    return None
+
+
+def _inconclusive_result(rows: Sequence[ChecklistRow]) -> CheckResult:
+    reason = f"{summarize(rows)}; {ADVICE.get(rows[0].check, REPORT_IT)}"
+    if all(row.check is RecoveryCheck.ROUNDS for row in rows):  # A round's wait has timed out, with no outage proven.
+        return CheckResult(CHECK, Verdict.UNKNOWN, reason, remedies=(Remedy.TIMEOUT_SCALE,))
+    return CheckResult(CHECK, Verdict.ERROR, reason)
+
+
+def _valid_result(rows: Sequence[ChecklistRow], skipped: int) -> CheckResult:
+    members = sorted(row.subject for row in rows if row.check is RecoveryCheck.RESTART)
+    counts = f"{len(rows) - skipped} met"
+    if skipped:
+        counts += f" and {skipped} skipped"
+    return CheckResult(CHECK, Verdict.VALID, f"{counts}, with the members {', '.join(members)}")
 
 
 def summarize(rows: Sequence[ChecklistRow]) -> str:
