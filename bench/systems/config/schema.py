@@ -673,9 +673,22 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
                     yield key, f"`{file}` is outside the node's folder; use a relative path"
 
     def _other_problems(self) -> Iterator[tuple[str, str]]:
-        for first, other in (("put", "get"), ("get", "put"), ("cas", "get")):
-            if getattr(self, first) and not getattr(self, other) and (first == "cas" or not self.client):
-                yield first, f"there is no [{other}], which the checks need; add it"
+        yield from self._request_problems()
+        yield from self._role_problems()
+        yield from self._name_problems()
+        if self.tls is not None and self.tls.key and not self.tls.cert:
+            yield "tls.key", "there is no certificate for this key; add tls.cert"
+        if self.join_arguments is not None:
+            yield from self._join_problems()
+
+    def _request_problems(self) -> Iterator[tuple[str, str]]:
+        if not self.client:  # A client file may have the other function.
+            if self.put and not self.get:
+                yield "put", "there is no [get], which the checks need; add it"
+            if self.get and not self.put:
+                yield "get", "there is no [put], which the checks need; add it"
+        if self.cas and not self.get:
+            yield "cas", "there is no [get], which the checks need; add it"
         if self.cas is not None and self.get is not None and not self.get.index:
             yield "get", "a [cas] needs the index of a key; set index to its JSON path"
         for name, action in self.actions.items():
@@ -683,19 +696,22 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
                 yield name, "set one of path, command and client"
             if action.client and not self.client:
                 yield name, 'there is no client file; add client = "client.py" at the top'
+
+    def _role_problems(self) -> Iterator[tuple[str, str]]:
+        earlier = set[str]()
         total_count = sum(role.count for role in self.roles.values())
         for name, role in self.roles.items():
             if role.count < 1 or total_count > MAX_NODES:
                 yield f"roles.{name}.count", f"give each role a node, and all roles at most {MAX_NODES} nodes"
-            earlier = list(itertools.takewhile(name.__ne__, self.roles))
-            for awaited in sorted(set(role.awaited_roles) - set(earlier)):
+            for awaited in sorted(set(role.awaited_roles) - earlier):
                 yield f"roles.{name}.after", f"there is no role `{awaited}` above this one; list roles as they start"
-        if self.tls is not None and self.tls.key and not self.tls.cert:
-            yield "tls.key", "there is no certificate for this key; add tls.cert"
+            earlier.add(name)
         if self.roles and not any(role.clients for role in self.roles.values()):
             yield "roles", "clients connect to no role; remove one `clients = false`"
         if self.roles and self.nodes not in (1, len(self.node_roles)):
             yield "nodes", f"the roles have {len(self.node_roles)} nodes, not {self.nodes}; remove this key"
+
+    def _name_problems(self) -> Iterator[tuple[str, str]]:
         node_ports = self.all_ports.keys() - set(self.helper_ports)
         for name in self.fixed_ports.keys() - node_ports:
             yield "fixed_ports", f"no node has a port `{name}`; add it to [ports]"
@@ -703,9 +719,11 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
             yield f"roles.{name}", f"the name {name} is reserved; choose another name"
         for name in self.operations.keys() & {*ACTIONS, *FUNCTIONS, "connect", "close"}:
             yield f"operations.{name}", f"the name {name} is reserved; choose another name"
-        if self.join_arguments is not None and not (self.client or (self.join and self.leave)):
+
+    def _join_problems(self) -> Iterator[tuple[str, str]]:
+        if not (self.client or (self.join and self.leave)):
             yield "join_arguments", "this key needs [join] and [leave]; add them, or the functions join and leave"
-        if self.join_arguments is not None and self.removed_nodes not in ("", "may-exit"):
+        if self.removed_nodes not in ("", "may-exit"):
             yield "removed_nodes", "a node with join_arguments cannot run outside the cluster; remove one of the keys"
 
 
