@@ -94,8 +94,8 @@ def assumed_precondition(case: Case, violation: StoredViolation) -> Precondition
     return Precondition(faults=faults)
 
 
-def why_unmet(precondition: Precondition, evidence: Evidence) -> str:
-    """Return which fault or request needed to reproduce a violation was missing from the run, or "" if none was."""
+def why_unmet(precondition: Precondition, evidence: Evidence) -> str | None:
+    """Return which fault or request needed to reproduce a violation was missing from the run, or None if none was."""
     hit = faults_that_hit(evidence)
     for kind in precondition.faults:
         if kind not in hit:
@@ -104,7 +104,7 @@ def why_unmet(precondition: Precondition, evidence: Evidence) -> str:
         return f"a deadline above {precondition.deadline_s:g} s may have hidden the outage; lower the timeout scale"
     if not _has_requests(precondition, evidence):
         return f"it missed the precondition that {precondition}"
-    return ""
+    return None
 
 
 def _may_hide_outage(precondition: Precondition, evidence: Evidence) -> bool:

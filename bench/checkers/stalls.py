@@ -169,7 +169,7 @@ def _has_overdue_request(majority: Majority, unserved: Sequence[Operation], due_
 
 
 def _has_slow_leader_disk(stalled: Majority, evidence: Evidence) -> bool:
-    """Return whether a leader's disk was slow at the end of the stall, which a system config can declare as expected."""
+    """Return whether a leader's disk was slow at the end of the stall, which a system config can waive."""
     leaders = leaders_between(evidence, stalled.since_s, stalled.until_s)
     for period in cluster_fault_periods(evidence):
         is_active = period.since_s < stalled.until_s <= period.until_s

@@ -166,8 +166,8 @@ def _replay(item: pytest.Item, case: Case, backend: str, needed_round: str = "",
         _verify(item, case, backend, run_once, attempts)
         return
 
-    def why_missed(run: Run) -> str:
-        return why_inconclusive(run, needed_round) if needed_round else ""
+    def why_missed(run: Run) -> str | None:
+        return why_inconclusive(run, needed_round) if needed_round else None
 
     executed = list(retry(partial(run_once, case), attempts, until=_ends_test, inconclusive_reason=why_missed))
     decisive = worst_run(executed)

@@ -81,8 +81,8 @@ def _export_evidence(view: RunView, folder: Path) -> list[str]:
     return _write_files(_with_redacted_log(replace(view, case=None), names), folder, names, {})
 
 
-def _why_no_replay(run: StoredRun, case: Case | None) -> str:
-    """Return why a script cannot repeat the run and what to send instead, or "" if it can."""
+def _why_no_replay(run: StoredRun, case: Case | None) -> str | None:
+    """Return why a script cannot repeat the run and what to send instead, or None if it can."""
     manifest = run.manifest
     if manifest.kind is RunKind.UP and manifest.verdict is None:
         return "the run has not ended; export it again after `down`"
@@ -92,7 +92,7 @@ def _why_no_replay(run: StoredRun, case: Case | None) -> str:
     is_built_in_or_file = not manifest.file or (manifest.file.endswith(".py") and "/" in manifest.file)
     if manifest.kind in (RunKind.TEST, RunKind.CHECKUP) or manifest.command or not is_built_in_or_file:
         return "the run is not a case; add your test or your command"
-    return ""
+    return None
 
 
 def _portable_view(view: RunView, case: Case | None, system: str, round_file: Path | None) -> RunView:

@@ -41,7 +41,7 @@ def retry(
     attempts: int,
     *,
     until: Callable[[T], object],
-    inconclusive_reason: Callable[[T], str] | None = None,
+    inconclusive_reason: Callable[[T], str | None] | None = None,
 ) -> Iterator[T]:
     """Yield the results of `run_once`, up to `attempts` times or until one satisfies `until`.
 
@@ -188,8 +188,8 @@ def _failed_repetition(result: CheckResult, run: Run, body: Rounds) -> int:
     return max(1, math.ceil(begun / len(body.rounds)))
 
 
-def why_inconclusive(run: Run, round_name: str, *, needs_precondition: bool = True) -> str:
-    """Return why the run cannot count as evidence that a bug is fixed, or "" if it can.
+def why_inconclusive(run: Run, round_name: str, *, needs_precondition: bool = True) -> str | None:
+    """Return why the run cannot count as evidence that a bug is fixed, or None if it can.
 
     The round `round_name`, if given, must complete and, with `needs_precondition`, create the state that it tests.
     """
@@ -275,15 +275,15 @@ class Reproduction:
         """The runs with an ERROR. A wait that timed out is none: that attempt has only missed its precondition."""
         return [run for run in self.runs if run.verdict is Verdict.ERROR and run.decisive.rule != FAILED_WAIT]
 
-    def _why_inconclusive(self, run: Run) -> str:
-        """Return why the run had no chance to reproduce the violation, or "" if it counts as an attempt.
+    def _why_inconclusive(self, run: Run) -> str | None:
+        """Return why the run had no chance to reproduce the violation, or None if it counts as an attempt.
 
         A different violation can hide it: an INVALID ends the run, a crash removes a node, one outage masks another,
         and any violation stops the rounds from repeating.
         """
         violation = self._violation
         if find_in(run.results, violation):
-            return ""
+            return None
         if run.verdict is Verdict.INVALID:
             return f"it ended at another violation ({signature(run.decisive)})"
         body = self._case.body

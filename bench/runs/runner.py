@@ -158,8 +158,8 @@ class Run:
     digest: str | None
     """A digest of all events, for simulated runs."""
     coverage: Coverage = field(default_factory=Coverage, compare=False)
-    missed: str = ""
-    """Why the run did not meet the precondition of its `RunSpec`, or ""."""
+    missed: str | None = None
+    """Why the run did not meet the precondition of its `RunSpec`, if so."""
 
     @classmethod
     def of_stored(cls, stored: StoredRun) -> Run:
@@ -556,12 +556,12 @@ class Session:
         self._store_simulation(recording)
         results = self._skipped or CheckResults()
         coverage = Coverage()
-        missed = ""
+        missed = None
         if not self._skipped and recording.stored.evidence_bytes <= self._spec.max_checked_bytes:
             evidence = recording.evidence()
             results = self._check(evidence)
             coverage = _coverage(self._spec, results, evidence)
-            missed = why_unmet(self._spec.precondition, evidence) if self._spec.precondition else ""
+            missed = why_unmet(self._spec.precondition, evidence) if self._spec.precondition else None
         recording.finish(results, self._digest)
         self.results = results.all
         seconds = recording.manifest.seconds or 0.0

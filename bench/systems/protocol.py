@@ -306,24 +306,24 @@ class System(abc.ABC):
         """Return whether the node has started, with or without a quorum."""
         return self.status(node) is not None
 
-    def why_not_ready(self, node: NodePlan) -> str:
-        """Return why a running node is not ready, or "" if unknown."""
-        return ""
+    def why_not_ready(self, node: NodePlan) -> str | None:
+        """Return why a running node is not ready, or None if unknown."""
+        return None
 
-    def why_status_unreadable(self, node: str) -> str:
-        """Return the error if the user's client code, not the node, made the last status query fail, or else ""."""
-        return ""
+    def why_status_unreadable(self, node: str) -> str | None:
+        """Return the error if the user's client code, not the node, made the last status query fail, or else None."""
+        return None
 
-    def why_exited_early(self, node: NodePlan) -> str:
-        """Return a likely reason why a node has just exited during the cluster's first start, or ""."""
-        return ""
+    def why_exited_early(self, node: NodePlan) -> str | None:
+        """Return a likely reason why a node has just exited during the cluster's first start, or None."""
+        return None
 
-    def why_misconfigured(self, *, has_timed_out: bool = False) -> str:
-        """Return a mistake in the setup that will keep the cluster from starting, or "". Poll this at its first start.
+    def why_misconfigured(self, *, has_timed_out: bool = False) -> str | None:
+        """Return a mistake in the setup that keeps the cluster from starting, or None. Poll this at its first start.
 
         With `has_timed_out`, it also reports a symptom that has not persisted.
         """
-        return ""
+        return None
 
     def form_cluster(self) -> Iterator[str]:
         """Initialise a new cluster whose nodes have all started. Yield the reason each time it is not ready yet.

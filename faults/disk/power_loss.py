@@ -444,8 +444,8 @@ class SyncTracker:
         if lost_bytes and file.torn:
             loss.torn[name] = file.torn
 
-    def _why_unknown(self, file: TrackedFile) -> str:
-        """Return why the file's durable content is unknown, or "" if it is known."""
+    def _why_unknown(self, file: TrackedFile) -> str | None:
+        """Return why the file's durable content is unknown, or None if it is known."""
         if self._tracking_error:
             return f"the bench could not track a sync ({self._tracking_error})"
         if file.bypass:
@@ -456,7 +456,7 @@ class SyncTracker:
             return f"it is too large to track; configure files of less than {self._max_bytes >> 20} MB in all"
         if file.copy_is_stale:
             return "it was synced too often to copy; configure smaller files, or write less"
-        return ""
+        return None
 
     def _relative_name(self, path: Path) -> str:
         return str(path.relative_to(self.folder))

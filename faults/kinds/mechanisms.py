@@ -59,8 +59,8 @@ class RunningProgram(Protocol):
     def describe(self) -> str:
         """Return the program's state and last output line, for use in a timeout message."""
 
-    def why_clock_jump_missed(self) -> str:
-        """Return why the jump of the program's wall clock does not reach its processes, or "" if it does."""
+    def why_clock_jump_missed(self) -> str | None:
+        """Return why the jump of the program's wall clock does not reach its processes, or None if it does."""
 
     def accept_exit(self) -> None:
         """Mark an application's past exit as expected, so that it does not fail the run. No effect on a node."""

@@ -229,7 +229,7 @@ class LiveBackend(Backend):
         key = key or DEFAULT_KEY
         is_running = self.processes.is_running(node)
         status = self.read_status(node, key)
-        self._statuses.record_client_error(node, self.system.why_status_unreadable(node) if is_running else "")
+        self._statuses.record_client_error(node, self.system.why_status_unreadable(node) if is_running else None)
         if status is not None and incarnation is self._nodes[node].incarnation:
             self.links.proxies.open_links_to(node)
             always_has_term = self.guarantees.get("role_and_term") == "atomic"

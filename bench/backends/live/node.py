@@ -114,7 +114,7 @@ class LiveNode(LiveProgram):
         if incarnation and not incarnation.process.alive:
             if incarnation.process.exit_code != 0 and not self._is_port_taken:
                 self._check_ports()  # A node can take seconds to listen, and another program may have been faster.
-            hint = DAEMON_HINT if incarnation.process.exit_code == 0 else ""
+            hint = DAEMON_HINT if incarnation.process.exit_code == 0 else None
             if not hint and not self._cluster.lifecycle.has_been_ready:
                 hint = self._system.why_exited_early(self.plan)
             printed = incarnation.printed()

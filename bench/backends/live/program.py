@@ -95,8 +95,8 @@ class LiveProgram:
                 failures[pid] = str(error)
         return failures
 
-    def why_clock_jump_missed(self) -> str:
-        """Apply any active clock jump again, with retries. Return why it missed a process, or "" if it missed none."""
+    def why_clock_jump_missed(self) -> str | None:
+        """Apply any active clock jump again, with retries. Return why it missed a process, or None."""
         with self._faults.lock:
             failures = self._set_clock() if self.faults.clock_offset_s else {}
             for _ in range(CLOCK_ATTEMPTS):
@@ -105,6 +105,6 @@ class LiveProgram:
                     failures = {pid: why for pid, why in self._set_clock().items() if pid in failures}
         missed = next(filter(is_alive, failures), None)
         if missed is None:
-            return ""
+            return None
         advice = "run a 64-bit program that is dumpable and not setuid"
         return f"the clock jump did not reach a process of {self.name}: {failures[missed]}; {advice}"

@@ -56,7 +56,7 @@ def await_formed(
     except WaitTimeoutError:
         silent = next((node for node in backend.nodes if not backend.processes.responds(node)), None)
         if silent:
-            why = f"{silent} has not started: {system.why_not_ready(plans[silent])}"
+            why = f"{silent} has not started: {system.why_not_ready(plans[silent]) or 'it does not respond'}"
         problem = f"the cluster was not ready after {UP_DEADLINE_S * backend.plan.settings.wait_factor:g} s: {why}"
         if mistake := system.why_misconfigured(has_timed_out=True):
             raise WaitTimeoutError(f"{problem}; {mistake}") from None

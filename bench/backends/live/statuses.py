@@ -59,12 +59,12 @@ class StatusLog:
                 if (previous.role, previous.term) != (status.role, status.term):
                     self.note_change()
 
-    def record_client_error(self, node: str, error: str) -> None:
-        """Record when client code starts failing to read the node's status, or recovers (`error` is then "")."""
+    def record_client_error(self, node: str, error: str | None) -> None:
+        """Record when client code starts failing to read the node's status, or recovers (`error` is then None)."""
         with self._lock:
             if self._unreadable.get(node, False) != bool(error):
                 self._unreadable[node] = bool(error)
-                self._timeline.record(StatusUnreadable(self._timeline.clock(), node, error))
+                self._timeline.record(StatusUnreadable(self._timeline.clock(), node, error or ""))
 
     def note_change(self) -> None:
         """Note a change such as a fault or an election, so that statuses are polled more often for a while."""

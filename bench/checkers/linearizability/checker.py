@@ -157,7 +157,7 @@ def check_linearizable(calls: Sequence[Call], model: Model, budget: Budget | Non
         return LinearizabilityResult(Verdict.ERROR, reason)
 
 
-def why_malformed(calls: Sequence[Call], model: Model) -> str:
+def why_malformed(calls: Sequence[Call], model: Model) -> str | None:
     """Return why the calls are not a well-formed history for the model, or an empty string."""
     if not calls:
         return "there is no operation to check"
@@ -177,7 +177,7 @@ def why_malformed(calls: Sequence[Call], model: Model) -> str:
             at = f"{_label(previous)} at {previous.invoked_s:g} and {call.function} at {call.invoked_s:g}"
             return f"one client has two calls in flight: {at}"
         last_calls[call.client] = call
-    return ""
+    return None
 
 
 def _label(call: Call) -> str:

@@ -274,19 +274,19 @@ class RecoveryChecklist:
             return CheckState.SKIPPED, "had lists of members that never changed, not even during a partition"
         return state, detail
 
-    def _why_no_write(self) -> str:
+    def _why_no_write(self) -> str | None:
         if "workload" in self._began.lacks:
             return "the system config has no workload"
-        return "" if self._workload.write else f"the workload {self._workload.name} has no single write"
+        return None if self._workload.write else f"the workload {self._workload.name} has no single write"
 
-    def _why_no_read(self) -> str:
+    def _why_no_read(self) -> str | None:
         if "workload" in self._began.lacks:
             return "the system config has no workload"
         if self._workload.reads_consume and self._began.precedes_restart:
             return "the reads would remove the data before the restart of all nodes tests it"
         if not self._workload.write and not self.reads and not self.unread(*self.servers):
             return f"the workload {self._workload.name} has no final reads"
-        return ""
+        return None
 
     # Member checks
 
@@ -345,8 +345,8 @@ class RecoveryChecklist:
             return CheckState.OMITTED, "the run had already failed, so the recovery phase paused no nodes"
         return self._write_on_bare_majority(node)
 
-    def _why_no_bare_majority(self, node: str) -> str:
-        """Return why the bench cannot test that `node` replicates by pausing others until a quorum needs it, or ""."""
+    def _why_no_bare_majority(self, node: str) -> str | None:
+        """Return why the bench cannot test `node` by pausing others until a quorum needs it, or None."""
         lacks = self._began.lacks
         if not any(self._evidence.records(timeline.FaultBegan)):
             return "the run had no fault"
@@ -359,7 +359,7 @@ class RecoveryChecklist:
             return "with this workload, the check needs `leader` in the system config"
         if self._expects_outage_at_pause():
             return "a pause of other nodes could cause an outage that `expected` declares"
-        return NEEDS_PAUSE if "pause" in lacks else ""
+        return NEEDS_PAUSE if "pause" in lacks else None
 
     def _expects_outage_at_pause(self) -> bool:
         """Return whether a node is out by design, or a pause may hit an unreported leader whose loss is an outage."""
@@ -434,8 +434,8 @@ class RecoveryChecklist:
             return CheckState.INCONCLUSIVE, "was not restarted with all other nodes"
         return self._running(node)
 
-    def _why_no_requests(self, node: str) -> str:
-        return "" if self._starts[node].has_clients else f"no client connects to the role {self._starts[node].role}"
+    def _why_no_requests(self, node: str) -> str | None:
+        return None if self._starts[node].has_clients else f"no client connects to the role {self._starts[node].role}"
 
     def _must_serve(self, refused: Operation) -> bool:
         """Return whether a node must serve a request that it has refused. In many systems, only a leader does."""

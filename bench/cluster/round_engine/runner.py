@@ -315,12 +315,12 @@ class RoundRunner:
             cluster.wait(cluster.election_s / 2, until=cluster.writes_condition(10))
 
 
-def _why_incomplete(error: Exception) -> str:
-    """Return the message of an error that only leaves a round incomplete, such as a timeout, or "" for any other."""
+def _why_incomplete(error: Exception) -> str | None:
+    """Return the message of an error that only leaves a round incomplete, such as a timeout, or None for any other."""
     if isinstance(error, WaitTimeoutError):
         return error.problem
     is_absent = isinstance(error, UnsupportedError | NoSuchNodeError) and not isinstance(error, UnknownNodeError)
-    return str(error) if is_absent else ""
+    return str(error) if is_absent else None
 
 
 def _assertion_before(error: BaseException) -> AssertionError | None:

@@ -133,7 +133,7 @@ class Definition(SystemDefinition):
         try:
             client = ClientFile(file, config.requires)
         except UserError as error:  # A machine that lacks the library often lacks the programs too.
-            further = [part for part in self._why_not_installed().split("; ") if part not in str(error)]
+            further = [part for part in (self._why_not_installed() or "").split("; ") if part not in str(error)]
             raise UserError("; ".join((str(error), *further))) from None
         for name in self._required_functions(client):
             if name not in client.functions:
@@ -310,11 +310,11 @@ class Definition(SystemDefinition):
         if problem := self._why_not_installed():
             raise UserError(problem)
 
-    def _why_not_installed(self) -> str:
-        """Return the missing programs and how to get them, or ""."""
+    def _why_not_installed(self) -> str | None:
+        """Return the missing programs and how to get them, or None."""
         problems, advice = self.release.problems(SystemSpec.parse(self.name).source)
         if not problems:
-            return ""
+            return None
         first_key = next(iter(problems))
         return self.at(first_key, f"{', and '.join(problems.values())}; {advice}".rstrip("; "))
 

@@ -186,13 +186,13 @@ def _speaks_tls(address: Address) -> bool:
     return True
 
 
-def _why_http_fails(address: Address, error: OSError | None = None) -> str:
+def _why_http_fails(address: Address, error: OSError | None = None) -> str | None:
     if isinstance(error, TimeoutError) or not _speaks_tls(address):
-        return ""
+        return None
     return "speaks TLS, but the bench sends plain HTTP; add a [tls] table, and write https:// in whole URLs"
 
 
-def _why_https_fails(address: Address, tls: Tls, error: OSError) -> str:
+def _why_https_fails(address: Address, tls: Tls, error: OSError) -> str | None:
     if isinstance(error, ssl.SSLCertVerificationError):
         advice = "set tls.ca to the authority that signed it, or omit tls.ca to accept any"
         return f"has a certificate that the bench does not trust: {error.verify_message}; {advice}"
@@ -204,7 +204,7 @@ def _why_https_fails(address: Address, tls: Tls, error: OSError) -> str:
     with contextlib.suppress(OSError):
         if not _speaks_tls(address) and _get(address, None) != HTTPStatus.BAD_REQUEST:
             return "speaks plain HTTP, but the bench sends TLS; remove [tls] or https://, or turn on the node's TLS"
-    return ""
+    return None
 
 
 def _failed_handshakes(node: ConfiguredNode) -> str:

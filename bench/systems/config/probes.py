@@ -31,7 +31,7 @@ Nodes = Mapping[str, ConfiguredNode]
 Statuses = Mapping[str, NodeStatus | None]
 
 
-def why_action_fails(definition: Definition, nodes: Nodes, name: str, node: str, timeout_s: float) -> str:
+def why_action_fails(definition: Definition, nodes: Nodes, name: str, node: str, timeout_s: float) -> str | None:
     action = definition.actions[name]
     client = definition.client
     try:
@@ -40,30 +40,30 @@ def why_action_fails(definition: Definition, nodes: Nodes, name: str, node: str,
         return definition.at_action(name, f"{error} (on {node})")
     if name == "ready" and client and action.client and not result:
         return f"{client.locate(action.client)}: {action.client} returned {result!r} (on {node})"
-    return ""
+    return None
 
 
-def why_started_action_is_pending(definition: Definition, node: ConfiguredNode) -> str:
+def why_started_action_is_pending(definition: Definition, node: ConfiguredNode) -> str | None:
     problem = node.started_action_error
-    return definition.at_action("started", f"{problem} (on {node.name})") if problem else ""
+    return definition.at_action("started", f"{problem} (on {node.name})") if problem else None
 
 
-def why_no_connection(node: str, connection: ConfiguredConnection) -> str:
+def why_no_connection(node: str, connection: ConfiguredConnection) -> str | None:
     assert connection.functions is not None
     with contextlib.closing(connection):
         try:
             connection.functions.open()
         except CallError as error:
             return f"{error} (on {node})"
-    return ""
+    return None
 
 
 def why_no_service(
     definition: Definition, connections: Mapping[str, ConfiguredConnection], workload: Workload, sent: list[Operation]
-) -> str:
+) -> str | None:
     """Send test requests to one node after another, and add them to `sent`.
 
-    Return "" as soon as one node serves them, or else all errors.
+    Return None as soon as one node serves them, or else all errors.
     """
 
     def call(node: str, request: Request) -> Response:
@@ -79,13 +79,13 @@ def why_no_service(
         with contextlib.closing(connection):
             reason = _why_not_served(definition, partial(call, node), workload)
         if not reason:
-            return ""
+            return None
         reasons.append(reason)
     return "; ".join(dict.fromkeys(reasons))
 
 
-def _why_not_served(definition: Definition, call: Callable[[Request], Response], workload: Workload) -> str:
-    """Test a node by writing a value and reading it back, or else with reads alone. Return the error or "".
+def _why_not_served(definition: Definition, call: Callable[[Request], Response], workload: Workload) -> str | None:
+    """Test a node by writing a value and reading it back, or else with reads alone. Return the error or None.
 
     These requests are not in the history, so they must not affect any check.
     """
@@ -98,18 +98,18 @@ def _why_not_served(definition: Definition, call: Callable[[Request], Response],
         if response.outcome is not Outcome.OK:
             return definition.at_action(request.function, response.reason or response.outcome)
     if response.result == PROBE_TEXT:
-        return ""
+        return None
     problem = f"{read.function} returned {response.result!r:.80} after a {write.function} of {PROBE_TEXT!r}"
     return definition.at_action(read.function, problem)
 
 
-def _why_reads_fail(definition: Definition, call: Callable[[Request], Response], workload: Workload) -> str:
-    """Test a node without writing, by sending the reads that end a run. Return the first error, or ""."""
+def _why_reads_fail(definition: Definition, call: Callable[[Request], Response], workload: Workload) -> str | None:
+    """Test a node without writing, by sending the reads that end a run. Return the first error, or None."""
     for request in workload.unread(Evidence((), {}, ()), (), 0.0):
         response = call(request)
         if response.outcome is not Outcome.OK:
             return definition.at_action(request.function, response.reason or response.outcome)
-    return ""
+    return None
 
 
 def _check_paths(definition: Definition, function: str, response: Response, body: bytes) -> None:
@@ -123,7 +123,7 @@ def _check_paths(definition: Definition, function: str, response: Response, body
         raise definition.error_at(function, wrong_path("index", template.index, body))
 
 
-def why_no_leader(definition: Definition, statuses: Statuses, nodes: Nodes, has_written: bool) -> str:
+def why_no_leader(definition: Definition, statuses: Statuses, nodes: Nodes, has_written: bool) -> str | None:
     action = "status" if "status" in definition.actions else "leader"
     without_clients = definition.without_clients
     path_errors = [nodes[node].wrong_path for node in statuses if node not in without_clients]
@@ -135,7 +135,7 @@ def why_no_leader(definition: Definition, statuses: Statuses, nodes: Nodes, has_
         problem = f"{', '.join(leaders)} all lead before any fault; if the system is sharded, let `leader` take a key"
         return definition.at_action(action, problem)
     if all(statuses.values()) and leader_among(statuses.values()):
-        return ""
+        return None
     reported_leaders = {status.leader for status in statuses.values() if status}
     if named := reported_leaders & set(without_clients):
         problem = f"`leader` names {named.pop()}, to which no client connects; remove it, and aim faults at the role"
@@ -145,7 +145,7 @@ def why_no_leader(definition: Definition, statuses: Statuses, nodes: Nodes, has_
     return definition.at_action(action, f"{nodes[node].last_query} (on {node})")
 
 
-def why_not_listed(definition: Definition, statuses: Statuses, nodes: Nodes) -> str:
+def why_not_listed(definition: Definition, statuses: Statuses, nodes: Nodes) -> str | None:
     action = "members" if "members" in definition.actions else "status"
     member_lists = definition.guarantees.get("member_lists", "all")
     reported = []
@@ -155,6 +155,6 @@ def why_not_listed(definition: Definition, statuses: Statuses, nodes: Nodes) -> 
         reported.append(view_of(status, has_leader=False, member_lists=member_lists))
     found = next(views.of_members(ViewsPolled(0, 0, tuple(reported)), list(statuses)), None)
     if found is None:
-        return ""
+        return None
     node = found.nodes[-1]
     return definition.at_action(action, f"{found.sentence}; on {node}, {nodes[node].last_members}")

@@ -220,14 +220,15 @@ def _methods(config: SystemConfig) -> dict[str, list[str]]:
     return methods
 
 
-def _why_unusable(tools: Sequence[str]) -> str:
-    return "; ".join(f"there is no program {tool} on PATH; {TOOLS[tool][1]}" for tool in tools if not _find_tool(tool))
+def _why_unusable(tools: Sequence[str]) -> str | None:
+    missing = [tool for tool in tools if not _find_tool(tool)]
+    return "; ".join(f"there is no program {tool} on PATH; {TOOLS[tool][1]}" for tool in missing) or None
 
 
-def _missing_tools(config: SystemConfig) -> str:
-    """Describe the missing package managers of the last way to install the system, or return ""."""
+def _missing_tools(config: SystemConfig) -> str | None:
+    """Describe the missing package managers of the last way to install the system, or return None."""
     methods = list(_methods(config).values())
-    return _why_unusable(methods[-1]) if methods else ""
+    return _why_unusable(methods[-1]) if methods else None
 
 
 def _install(config: SystemConfig, version: str, progress: ReportStep) -> Path:

@@ -222,21 +222,22 @@ class ConfiguredSystem(System):
     def is_ready(self, node: NodePlan) -> bool:
         return node.name in self._nodes and self._nodes[node.name].is_ready()
 
-    def why_not_ready(self, node: NodePlan) -> str:
+    def why_not_ready(self, node: NodePlan) -> str | None:
         running = self._nodes.get(node.name)
-        return running.why_not_ready() if running else ""
+        return running.why_not_ready() if running else None
 
-    def why_exited_early(self, node: NodePlan) -> str:
+    def why_exited_early(self, node: NodePlan) -> str | None:
         earlier_roles = itertools.takewhile(lambda role: role != node.role, self._config.roles)
         for role in earlier_roles:
             if self._starting_nodes(role, needs_all=True):
                 return f'it exited before the role {role} had started; if it needs that role, add after = "{role}"'
-        return ""
+        return None
 
-    def why_misconfigured(self, *, has_timed_out: bool = False) -> str:
+    def why_misconfigured(self, *, has_timed_out: bool = False) -> str | None:
         if not self._nodes:
-            return ""
-        return self._diagnosis.likely_mistake() if has_timed_out else self._diagnosis.find_mistake()
+            return None
+        mistake = self._diagnosis.likely_mistake() if has_timed_out else self._diagnosis.find_mistake()
+        return mistake or None
 
     def form_cluster(self, stages: Collection[Stage] = ()) -> Iterator[str]:
         """Initialise a new cluster, and retry the readiness checks in `stages` until they pass. Yield each failure.
@@ -257,7 +258,7 @@ class ConfiguredSystem(System):
     def initialise(self) -> Iterator[str]:
         return self.form_cluster(["actions"])  # The unrecorded probe could take the test's message from a queue.
 
-    def _probes(self, stages: Collection[Stage]) -> Iterator[Callable[[], str]]:
+    def _probes(self, stages: Collection[Stage]) -> Iterator[Callable[[], str | None]]:
         """Yield a new cluster's setup steps and readiness checks. Each returns a problem, or "" once it succeeds.
 
         Take the next step only after the previous one has succeeded, because the code between them acts on the nodes.
@@ -354,9 +355,9 @@ class ConfiguredSystem(System):
     def _shard_key(self, key: str) -> str | None:
         return (key or DEFAULT_KEY) if self.definition.is_sharded else None
 
-    def why_status_unreadable(self, node: str) -> str:
+    def why_status_unreadable(self, node: str) -> str | None:
         running = self._nodes.get(node)
-        return running.status_error if running else ""
+        return running.status_error if running and running.status_error else None
 
     def digest(self, node: NodePlan, index: int) -> str | None:
         if "digest" not in self.definition.functions:

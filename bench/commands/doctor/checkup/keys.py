@@ -326,17 +326,17 @@ class KeyProbe:
     def _is_http(self, function: str) -> bool:
         return function in self._definition.config.http_requests
 
-    def _why_not_served(self, function: str, exchanges: Sequence[Exchange]) -> str:
-        """Return advice on the config mistake behind these failed requests. "" if unknown or `function` ever worked."""
+    def _why_not_served(self, function: str, exchanges: Sequence[Exchange]) -> str | None:
+        """Return advice on the config mistake behind these failures. None if unknown or `function` ever worked."""
         if function in self._served_functions:
-            return ""
+            return None
         for exchange in exchanges:
             if exchange.status in WRONG_PARTS:
                 part = WRONG_PARTS[exchange.status]
                 return self._at(function, f"status {exchange.status} points to the {part} of [{function}]")
             if exchange.response.is_client_error:
                 return self._at(function, f"`{function}` cannot handle the response: {exchange.response.reason}")
-        return ""
+        return None
 
     def _wrong_after_kill(self, advice_without_value: str, problem: str, wrong: Exchange) -> StepError:
         """Diagnose a `wrong` read after a kill as a lost write or a stale read, by rereading after another write."""
@@ -401,13 +401,13 @@ def _is_final(request: Request, exchange: Exchange) -> bool:
     return exchange.ok or exchange.response.reason in request.REFUSALS
 
 
-def _failure(problem: str, advice: str, exchanges: Sequence[Exchange]) -> StepError:
+def _failure(problem: str, advice: str | None, exchanges: Sequence[Exchange]) -> StepError:
     """Return a StepError that quotes these requests and responses, omitting duplicate responses."""
     distinct: dict[Response, Exchange] = {}
     for exchange in exchanges:
         distinct.setdefault(exchange.response, exchange)
     lines = [line for exchange in distinct.values() for line in exchange.lines]
-    return StepError(problem, advice, lines, exchanges[0].node)
+    return StepError(problem, advice or "", lines, exchanges[0].node)
 
 
 def _settings_that_extract(value: str, body: bytes) -> str:

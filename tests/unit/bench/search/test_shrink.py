@@ -47,7 +47,7 @@ def scripted(fails: Fails, folder: Path, lost_write: CheckResult = LOST_WRITE) -
         def workers(self) -> Iterator[WorkerPool]:
             yield this_process()
 
-        def record(self, case: Case, on_failure: object = None) -> Run:
+        def record(self, case: Case, on_failure: object = None, on_stored: object = None) -> Run:
             executed = tuple(
                 RoundEnded(number + 1, number, planned)
                 for number, planned in enumerate(case.body.entries)

@@ -240,7 +240,7 @@ def test_the_cause_of_many_missing_verdicts_is_the_first_advice(search: Search, 
 class FourRounds(CaseRunner):
     """A runner in which each case runs the first four rounds of its order, and needs no cluster."""
 
-    def run(self, case: Case) -> CaseResult:
+    def run(self, case: Case, on_stored: object = None) -> CaseResult:
         assert self.search is not None
         assert isinstance(case.body, Rounds)
         executed = []
@@ -278,7 +278,7 @@ class FirstRoundFails(CaseRunner):
 
     points: tuple[str, ...] = ()
 
-    def run(self, case: Case) -> CaseResult:
+    def run(self, case: Case, on_stored: object = None) -> CaseResult:
         assert self.search is not None
         assert isinstance(case.body, Rounds)
         order = self.search.order(case.body, case.seed, lambda: True, self.search.executions)
