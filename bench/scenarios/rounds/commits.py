@@ -14,6 +14,7 @@ from raft_bench.api import (
 )
 from raft_bench.round_helpers import open_writes, requests_to
 
+HELD_FSYNC_MS = 3000
 HARMS = {
     "cut": ["cut"],
     "slow_disk": ["cut", "slow_disk", "power_loss"],
@@ -59,15 +60,20 @@ def weakest_majority(cluster: Cluster, context: RoundContext, harm: str) -> None
         for node in sides.shared:
             cluster.begin(SlowDisk(node, 150))
         cluster.wait(context.election_s, until=cluster.writes_condition(3))
+        for node in sides.shared:  # Otherwise the fsync may finish before the power fails.
+            cluster.begin(SlowDisk(node, HELD_FSYNC_MS))
+        cluster.wait(2 * context.load.timeout_s)
         cluster.begin(PowerLoss(tuple(sides.shared)))
         for node in sides.shared:
             cluster.heal(node, only=SlowDisk)
     elif harm == "failed_fsync":
-        for node in sides.shared:
-            cluster.begin(FailedFsync(node))
-        cluster.wait(context.election_s, until=cluster.writes_condition(3))
-        context.needs.discard("kill")  # A correct node has stopped at the failed fsync.
-        cluster.begin(Kill(tuple(sides.shared)))
+        with context.load.flooded(2):  # The next fsync is then likely the log's, and not that of a periodic flush.
+            cluster.wait_for_writes()
+            for node in sides.shared:
+                cluster.begin(FailedFsync(node))
+            cluster.wait(context.election_s, until=cluster.writes_condition(6))
+            context.needs.discard("kill")  # A correct node has stopped at the failed fsync.
+            cluster.begin(Kill(tuple(sides.shared)))
     context.continue_without(sides.near)
     context.observe("two bare majorities acknowledge writes, one after the other")
 

@@ -186,6 +186,10 @@ def lagging_follower(cluster: Cluster, context: RoundContext, slow: str) -> None
     context.partition()
     cluster.wait_for_writes(40)
     context.observe("reads are sent to a follower that missed writes", bool(reads_on(cluster, [node], healed_s)))
+    if cluster.supports("delay"):  # Those reads may all time out. With a small, steady lag, they succeed.
+        cluster.heal(node)
+        cluster.begin(Delay(targets=(node,), both_ways=False, latency_ms=50))
+        cluster.wait_for_writes(30)
 
 
 @fault_round(needs=["cut", "leader"], sources="Vault's deposed node", place="first", weight=3)
