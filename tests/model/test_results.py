@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -10,6 +11,8 @@ from click.testing import CliRunner
 from bench.cluster.cluster import Cluster
 from bench.cluster.recovery.attempt import RecoveryAttempt, StallError, new_recovery
 from bench.commands.main import cli
+from bench.core.case import Settings
+from bench.core.operations import Request, Response
 from bench.core.timeline import (
     BareMajority,
     Remark,
@@ -21,6 +24,8 @@ from bench.report.terminal import explain
 from bench.runs.runner import Run
 from bench.scenarios import test_basics
 from bench.workloads import WORKLOADS
+from tests.model.backend import TIMED_OUT, in_place_of_processes
+from tests.model.toy import ToyBackend
 from tests.register import (
     DIGESTS,
     SHORT_TIMEOUTS,
@@ -311,3 +316,22 @@ def test_the_correct_register_passes_only_the_checks_that_examined_something(tmp
     ):
         assert check not in passed, output
         assert check in output.partition("skipped")[2]
+
+
+class SlowAfterPause(ToyBackend):
+    """A cluster whose first write after a pause waits for the paused node, as a follower does for its old leader."""
+
+    _stuck: Request | None = None
+
+    def _serve(self, node: str, request: Request, invoked_s: float) -> Response | None:
+        if self._stuck is None and not all(map(self.processes.is_running, self.nodes)):
+            self._stuck = request
+        return None if request is self._stuck else super()._serve(node, request, invoked_s)
+
+
+def test_a_write_that_waits_for_a_leader_which_the_bench_has_paused_is_tried_again(tmp_path: Path) -> None:
+    settings = Settings(timeout_scale=0.2, client_timeout_s=8)  # One write outlasts the whole deadline.
+    with in_place_of_processes(partial(SlowAfterPause, None, "")):
+        run = run_test(restart_n3, tmp_path / "runs", system=describe(tmp_path, "", ""), settings=settings)
+    assert any(op.reason == TIMED_OUT.reason for op in run.stored.evidence().history)
+    assert run.verdict is Verdict.VALID, explain(run.stored)
