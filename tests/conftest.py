@@ -99,6 +99,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 def select_and_order(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if not config.pluginmanager.hasplugin("timeout"):
+        raise pytest.UsageError("these tests need pytest-timeout; run: pip install -r requirements.txt")
     if config.getoption("timeout", None) is None:
         for item in items:
             if item.path.is_relative_to(TESTS) and not item.get_closest_marker("timeout"):

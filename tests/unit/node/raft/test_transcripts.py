@@ -19,7 +19,7 @@ def test_transcript_matches(path: Path, request: pytest.FixtureRequest) -> None:
         path.write_text(actual)
     else:
         assert actual.splitlines() == expected.splitlines(), (
-            f"read the difference; then: pytest --regenerate {path.name}"
+            f"read the difference; then: pytest {__file__} --regenerate"
         )
 
 
