@@ -257,7 +257,7 @@ def _verified_phrase(evidence: Evidence) -> str:
     phrases = [] if "workload" in lacks else ["served"]
     if compared:
         phrases.append(f"agreed on {listed(compared)}")
-    return ", and ".join(phrases) or "was running"
+    return ", and ".join(phrases) or "was `ready` (by default, only an open port)"
 
 
 def _is_proven_by_requests(ended: RecoveryFinished, stall: Stall, evidence: Evidence) -> bool:

@@ -6,6 +6,7 @@ A bypass is reported when one node sends to an address at which another node lis
 import threading
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
+from ipaddress import ip_address
 from typing import NamedTuple
 
 from faults.host import host
@@ -129,6 +130,8 @@ def _advice(destination: SocketAddress, name: str | None, *, is_declared: bool) 
     if destination.protocol != "UDP":
         advice = 'add NAME = "peers" to [ports], and use TCP at {NAME} in place of that address'
         return advice + FIXED_PORT if destination.protocol == "TCP" else advice
+    if destination.host and ip_address(destination.host).is_multicast:
+        return "multicast cannot be cut; give each node a list of its peers instead"
     if is_declared:
         return "cuts miss sendmmsg, and connected UDP sockets that bind a port; use sendto, sendmsg or TCP"
     if name:

@@ -89,7 +89,7 @@ VIEW_CHECKS = (RecoveryCheck.MEMBERS, RecoveryCheck.LEADER)
 SERVICE_CHECKS = (RecoveryCheck.WRITE, RecoveryCheck.READ, RecoveryCheck.FUNCTION, *VIEW_CHECKS)
 SERVING_STATES = (MemberState.MEMBER, MemberState.DAMAGED)
 ADVICE = {
-    RecoveryCheck.FUNCTION: "the checks that need this function tested nothing, so fix the client",
+    RecoveryCheck.FUNCTION: "its checks tested nothing, so fix the client, or use a version that the client supports",
     RecoveryCheck.ROUNDS: "the system may only be slow",
 }
 STOP_CAUSES = {

@@ -11,6 +11,7 @@ import pytest
 
 from bench.backends.live.bypasses import Bypass, Bypasses
 from faults.links import Link
+from faults.network.sockets import SocketAddress
 from faults.processes.managed import launch_program
 from faults.syscalls.interceptor import SyscallInterceptor
 
@@ -81,3 +82,11 @@ def test_a_datagram_to_another_host_with_the_same_port_is_no_bypass(tmp_path: Pa
     with socket.socket(V4, UDP) as receiver:
         receiver.bind(("127.0.0.12", 0))
         assert bypasses_of(tmp_path, receiver, ("127.0.0.53", receiver.getsockname()[1]), "sendto") == []
+
+
+def test_multicast_gets_advice_that_can_work() -> None:
+    with socket.socket(V4, UDP) as receiver:
+        receiver.bind(("239.1.2.3", 0))
+        sent = {SocketAddress("UDP", *receiver.getsockname())}
+        (bypass,) = Bypasses([]).scan({"b": [os.getpid()]}, {"a": sent})
+    assert "multicast cannot be cut" in bypass.detail
