@@ -5,8 +5,8 @@ import re
 import shutil
 import subprocess
 import sys
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import NamedTuple
 from xml.etree import ElementTree
 
 from filelock import FileLock
@@ -19,10 +19,13 @@ BUILD = "(cd examples/"
 """The beginning of a command that builds an example."""
 
 
-class PytestResult(NamedTuple):
+@dataclass(frozen=True)
+class PytestResult:
     verdict: str
     problem: str = ""
     """The message of the test's failure, error or skip."""
+    folder: str = field(default="", compare=False)
+    """The folder of its run, if that was kept."""
 
 
 def shell_commands(page: str) -> list[str]:
@@ -86,5 +89,6 @@ class Checkout:
         for test in ElementTree.parse(report).iter("testcase"):
             properties = {found.attrib["name"]: found.attrib["value"] for found in test.iter("property")}
             problems = [child.attrib["message"] for child in test if "message" in child.attrib]
-            results.append(PytestResult(properties.get("cluster_verdict", "no verdict"), "\n".join(problems)))
+            verdict = properties.get("cluster_verdict", "no verdict")
+            results.append(PytestResult(verdict, "\n".join(problems), properties.get("cluster_run", "")))
         return results

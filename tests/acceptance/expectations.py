@@ -4,6 +4,7 @@ from collections.abc import Collection
 from typing import NamedTuple
 
 from bench.core.verdict import Verdict
+from tests.acceptance.symptoms import REFUSED_LOGINS, STUCK_FOLLOWER, Symptom
 
 VALID = (Verdict.VALID,)
 INVALID = (Verdict.INVALID,)
@@ -22,6 +23,8 @@ class Expectation(NamedTuple):
     failed_fsync: Collection[Verdict] = VALID
     summary: str = "passes"
     """The system's entry in the table of docs/guides/your-database.md, with the reason for any verdict but VALID."""
+    known_outage: Symptom | None = None
+    """The only OUTAGE that the scenarios may have."""
 
 
 PASSES = Expectation()
@@ -36,6 +39,7 @@ STUCK_PIPELINE = Expectation(
     failed_fsync=VALID + OUTAGE,
     summary="after a follower's disk error, the leader "
     "[may stop replicating](../../findings/hashicorp_612/README.md) to it",
+    known_outage=STUCK_FOLLOWER,
 )
 EXPECTATIONS = {
     "consul": PASSES,
@@ -62,7 +66,11 @@ EXPECTATIONS = {
         summary="[may lose a write](../../findings/pysyncobj_snapshot/README.md) in a partition; never calls fsync, "
         "so a power loss and a failed fsync are skipped",
     ),
-    "rabbitmq": Expectation(full_disk=VALID + OUTAGE, summary="a node whose disk was full may keep refusing logins"),
+    "rabbitmq": Expectation(
+        full_disk=VALID + OUTAGE,
+        summary="a node whose disk was full may keep refusing logins",
+        known_outage=REFUSED_LOGINS,
+    ),
     "redis": ASYNCHRONOUS,
     "redis_cluster": ASYNCHRONOUS,
     "valkey_cluster": ASYNCHRONOUS,

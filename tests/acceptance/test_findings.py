@@ -1,7 +1,7 @@
 """Each finding that findings/README.md marks as replayed still reproduces, with the command on its page.
 
 Many of the bugs are races, and another violation can end a run first. So attempts continue until the documented
-verdict, as often as `replay --keep` would, and the summary lists them all. An ERROR fails at once.
+symptom, as often as `replay --keep` would, and the summary lists them all. An ERROR fails at once.
 A fixed version gets one attempt.
 """
 
@@ -12,17 +12,19 @@ from pathlib import Path
 
 import pytest
 
+from bench.core.verdict import Verdict, signature
+from bench.runs import store
 from bench.runs.reproduction import REPRODUCTION_ATTEMPTS, retry
+from bench.runs.runner import Run
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from tests.acceptance.checkout import Checkout, install
+from tests.acceptance.symptoms import SYMPTOMS
 from tests.docs import replayed_findings
 
 Record = Callable[[str, object], None]
 
 RESULTS = replayed_findings()
 FIXES = {name: bug.fixed for name, bug in THIRD_PARTY_BUGS.items() if bug.fixed and name in RESULTS}
-OTHER_RESULTS = {"galera_remerge": "CRASH", "zookeeper_autopurge": "CRASH"}
-"""The bugs that have a second symptom, which their page describes."""
 JAVA_PROGRAMS = {
     "jgroups": "findings/shared/JGroups*.java findings/jgroups_*/Reproduce.java",
     "ratis": "findings/shared/Ratis*.java",
@@ -30,16 +32,16 @@ JAVA_PROGRAMS = {
 """The programs that reproduce a bug without the bench, by the example that has their library."""
 
 
-def verdict_of(command: str, checkout: Checkout, wanted: str = "") -> str:
-    """Return the verdict of the command's run, or the `wanted` violation if it is one of several in that run."""
+def run_of(command: str, checkout: Checkout) -> Run | None:
+    """Run the command, and return its run, or None if that was VALID. A run that passes may be deleted."""
     if command.startswith("pytest"):
         (test,) = checkout.run_pytest(command)
-        return test.verdict
-    printed = json.loads(checkout.run(f"{command} --json").stdout)
-    (run,) = printed if isinstance(printed, list) else [printed]  # A bug's name gives a result for each version.
-    if any(check["verdict"] == wanted for check in run.get("checks", ())):
-        return wanted
-    return str(run["verdict"])
+        verdict, folder = test.verdict, test.folder
+    else:
+        printed = json.loads(checkout.run(f"{command} --json").stdout)
+        (run,) = printed if isinstance(printed, list) else [printed]  # A bug's name gives a result for each version.
+        verdict, folder = run["verdict"], run["folder"]
+    return None if verdict == Verdict.VALID else Run.of_stored(store.read(Path(folder)))
 
 
 @pytest.mark.parametrize("name", sorted(RESULTS))
@@ -52,18 +54,24 @@ def test_a_bug_reproduces(name: str, tmp_path: Path, record_property: Record) ->
         install(affected)
         command += f" --system {affected}"
 
-    attempt = partial(verdict_of, command, checkout, RESULTS[name])
-    documented = (RESULTS[name], OTHER_RESULTS.get(name))
-    verdicts = list(retry(attempt, REPRODUCTION_ATTEMPTS, until=lambda found: found in (*documented, "ERROR")))
+    def has_symptom(run: Run | None) -> bool:
+        return run is not None and any(symptom.is_in(run) for symptom in SYMPTOMS[name])
 
-    record_property("result", ", then ".join(verdicts))
-    assert verdicts[-1] in documented
+    def is_final(run: Run | None) -> bool:
+        return has_symptom(run) or (run is not None and run.verdict is Verdict.ERROR)
+
+    runs = list(retry(partial(run_of, command, checkout), REPRODUCTION_ATTEMPTS, until=is_final))
+
+    results = [f"{run.verdict} ({signature(run.decisive)})" if run else "VALID" for run in runs]
+    record_property("result", ", then ".join(results))
+    assert has_symptom(runs[-1]), results
 
 
 @pytest.mark.parametrize("name", sorted(FIXES))
 def test_a_fix_passes(name: str, tmp_path: Path, record_property: Record) -> None:
     install(FIXES[name])
-    verdict = verdict_of(f"python -m bench replay {name} --system {FIXES[name]}", Checkout(tmp_path))
+    failed = run_of(f"python -m bench replay {name} --system {FIXES[name]}", Checkout(tmp_path))
+    verdict = failed.verdict if failed else Verdict.VALID
     record_property("result", f"{verdict} on {FIXES[name]}")
     assert verdict == "VALID"
 

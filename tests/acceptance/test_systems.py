@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from bench.api import Cluster, FailedFsync, FullDisk, Verdict
+from bench.core.timeline import DiskFailed
 from bench.report.terminal import explain
 from bench.runs.runner import Run
 from bench.scenarios import test_basics
@@ -85,6 +86,12 @@ def test_a_system_gets_its_expected_verdict(name: str, scenario: str, tmp_path: 
     is_waived = any(result.waived for result in run.results)
     record_property("result", f"{run.verdict.name}, waiver" if is_waived else run.verdict.name)
     assert run.verdict in getattr(EXPECTATIONS[name], scenario), explain(run.stored)
+    if run.verdict is Verdict.OUTAGE:
+        known = EXPECTATIONS[name].known_outage
+        assert known is not None
+        assert known.is_in(run), explain(run.stored)
+        failed_disks = {failure.node for failure in run.stored.evidence().records(DiskFailed)}
+        assert set(run.decisive.nodes) == failed_disks, explain(run.stored)
     hidden = {result.verdict for result in run.results} - {run.verdict, Verdict.VALID, Verdict.SKIPPED}
     assert not hidden, explain(run.stored)
 
