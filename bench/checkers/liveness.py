@@ -385,16 +385,18 @@ def _with_responses(outage: Outage, evidence: Evidence) -> CheckResult:
             redirects[op.response.redirect_to] += 1
     leaders = leaders_between(evidence, outage.due_s, outage.due_s)
 
-    def blame(node: str) -> tuple[bool, bool, int, bool]:
+    failing = {node for node, sent in requests.items() if not all(op.is_final for op in sent)}
+
+    def blame(node: str) -> tuple[int, ...]:
         # A follower's refusals are ordinary. A node that leaves a request in doubt has tried to serve it.
         has_tried = any(op.outcome is Outcome.UNKNOWN for op in requests.get(node, ()))
-        return node in result.nodes, node in leaders, redirects[node], has_tried
+        return node in result.nodes, node in failing, node in leaders, redirects[node], has_tried
 
     ranked = sorted(sorted(requests), key=blame, reverse=True)
     if not ranked:
         return result
     first, *others = (_describe_responses(requests[node], outage.due_s, evidence) for node in ranked)
-    if result.signature == SPLIT_VIEWS or all(op.is_final for op in requests[ranked[0]]):
+    if result.signature == SPLIT_VIEWS or ranked[0] not in failing:
         details = (*result.details, *first)  # The statuses show this outage, and the responses do not.
     else:
         details = (*first, *result.details)
