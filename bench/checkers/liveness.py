@@ -368,8 +368,11 @@ def _needed_restart(since_s: float, ended_s: float, evidence: Evidence) -> bool:
 
 
 def _awaits_election(outage: Outage, evidence: Evidence) -> bool:
-    """Return whether the majority of a configured system had no known leader at the deadline."""
-    if outage.result.check != CHECK or any(evidence.traces.values()) or len(outage.result.nodes) == 1:
+    """Return whether the majority of a configured system had lost its leader, and had no new one in time."""
+    if outage.result.check != CHECK or any(evidence.traces.values()):
+        return False
+    last_leader = _leader_at(outage.due_s, evidence)
+    if last_leader is None or last_leader in outage.result.nodes:
         return False
     return leaders_between(evidence, outage.due_s, outage.due_s).isdisjoint(outage.result.nodes)
 

@@ -104,13 +104,14 @@ def node_excerpt(log: Sequence[LogLine], evidence: Evidence, result: CheckResult
     ranked = _new_lines((line for line in log if line.node in nodes and line.at_s <= read_until_s), evidence, fault_s)
     if not ranked:
         return Excerpt({})
+    most_severe = ranked[0].line
     if result and result.verdict is Verdict.OUTAGE and result.nodes:
         ranked = _with_node_first(ranked, result.nodes[0], (limit or LINES) * 2 // 3)
     shown = sorted(ranked[: limit or LINES], key=lambda new: new.line.at_s)
     heading = "distinct log lines" if fault_s is None else f"new log lines since the fault at {fault_s:.4f}"
     if len(shown) < len(ranked):
         heading += f" ({len(shown)} of {len(ranked)}, preferring errors)"
-    return Excerpt({heading: list(map(_with_count, shown))}, ranked[0].line.at_s)
+    return Excerpt({heading: list(map(_with_count, shown))}, most_severe.at_s)
 
 
 class NewLine(NamedTuple):

@@ -147,7 +147,12 @@ def test_an_outage_begins_with_the_node_that_should_have_served(leader: str | No
     statuses = [Status(0.5, leader, 0.5, "Leader", 2)] if leader else []
     result = check(*history, timeline=[*(Started(0, node) for node in THREE), *statuses], traces={})
     assert result.details[0].startswith(f"requests to {leader or 'n3'} ")
-    assert any("10 s" in line and "election timeout" in line for line in result.advice) == (leader is None)
+
+
+@pytest.mark.parametrize(("leader", "is_advised"), [("n3", True), ("n1", False)])
+def test_only_a_missing_successor_gets_advice_on_the_election_timeout(leader: str, is_advised: bool) -> None:
+    result = check_history(requests(), Status(0.5, leader, 0.5, "Leader", 2), *active(Pause("n3"), 1))
+    assert any("10 s" in line and "election timeout" in line for line in result.advice) == is_advised
 
 
 def test_leaderless_majority_fails_at_the_deadline() -> None:
