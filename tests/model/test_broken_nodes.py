@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.cluster.recovery.checklist import CheckState, recovery_checks
+from bench.cluster.recovery.checklist import CheckState, RecoveryCheck, recovery_checks
 from bench.core.case import Case, PlannedRound, Rounds, Settings
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
@@ -77,7 +77,9 @@ def test_the_correct_store_meets_every_recovery_check(workload: str, tmp_path: P
     run = run_once(workload, "", tmp_path)
 
     assert run.verdict is Verdict.VALID, explain(run.stored)
-    assert {row.state for row in recovery_checks(run.stored.evidence())} == {CheckState.MET}, explain(run.stored)
+    # This store has no local read.
+    rows = [row for row in recovery_checks(run.stored.evidence()) if row.check is not RecoveryCheck.COPY]
+    assert {row.state for row in rows} == {CheckState.MET}, explain(run.stored)
 
 
 @pytest.mark.parametrize("workload", ["eventual", "queue"])

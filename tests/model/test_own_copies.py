@@ -78,7 +78,7 @@ class Follower(ToyBackend):
             "miscounts": [entry._replace(version=77) if entry.key == "price" else entry for entry in log],
             "stops": log[:1],
             "refuses_later": log[:1],
-            "has_a_backlog": log[: int(self.now_s / 8)],
+            "has_a_backlog": log[: int(self.now_s / 4)],
             "lags": [entry for entry in log if entry.at_s < self.now_s - 15],
             "awaits_next_write": log[:-1],
             "applies_in_parallel": [entry for entry in log if entry.key != "price" or entry.at_s < self.now_s - 8],

@@ -163,7 +163,7 @@ def test_a_round_that_failed_alone_only_by_chance_is_not_kept(tmp_path: Path, mo
     record = CaseRunner.record
     lucky = iter([True])
 
-    def fail_once_if_smaller(runner: CaseRunner, case: Case) -> Run:
+    def fail_once_if_smaller(runner: CaseRunner, case: Case, **_: object) -> Run:
         fails = case.body.entries == whole.body.entries or next(lucky, False)
         return record(runner, case if fails else case_of("harmless"))
 
@@ -185,7 +185,9 @@ def test_a_second_shrink_restores_the_whole_case_with_its_own_violation(
     small = case_of(FAILING, seeded_bug="ack_on_append").shrunk_from(whole)
     record = CaseRunner.record
     failing = iter([small])
-    monkeypatch.setattr(CaseRunner, "record", lambda runner, _: record(runner, next(failing, case_of("harmless"))))
+    monkeypatch.setattr(
+        CaseRunner, "record", lambda runner, *_, **__: record(runner, next(failing, case_of("harmless")))
+    )
     (tmp_path / "small.json").write_bytes(small.to_json())
     bench(tmp_path, "shrink small.json --black-box --rounds rounds.py")
     (saved,) = map(case_file.read, tmp_path.rglob("smallest.json"))
