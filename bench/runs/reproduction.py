@@ -125,6 +125,8 @@ def _is_same_phase(result: CheckResult, wanted: StoredViolation) -> bool:
     found = result.precondition
     if result.verdict is not Verdict.OUTAGE or not (wanted.precondition and found) or found.during:
         return True
+    if set(signature(result).faults) - set(found.faults):  # A precondition lists no fault that is still active.
+        return True
     # A case ends with a restart of all nodes. A cluster that does not survive it has another bug.
     follows_restart = found.requests and "kill" in found.faults and "kill" not in wanted.precondition.faults
     return not (wanted.precondition.during or follows_restart)

@@ -105,10 +105,17 @@ def test_the_case_as_it_was_found_has_the_last_word(original: Run, answer: Repla
     assert ("was not reproduced" in reproduction.lines()[0]) == (not reproduction.failed)
 
 
-@pytest.mark.parametrize(("during", "answer"), [(("pause",), ReplayOutcome.REPRODUCED), ((), ReplayOutcome.FAILED)])
-def test_an_outage_after_the_heal_is_another_bug(during: tuple[str, ...], answer: ReplayOutcome) -> None:
+@pytest.mark.parametrize(
+    ("found", "answer"),
+    [
+        (Precondition(faults=("pause", "cut"), during=("pause",)), ReplayOutcome.REPRODUCED),
+        (Precondition(faults=("pause", "cut")), ReplayOutcome.FAILED),
+        pytest.param(Precondition(), ReplayOutcome.REPRODUCED, id="stopped before the heal"),
+    ],
+)
+def test_an_outage_after_the_heal_is_another_bug(found: Precondition, answer: ReplayOutcome) -> None:
     kept = stored_violation(replace(STUCK, precondition=Precondition(during=("pause",))), Coverage())
-    assert replayed([run(replace(STUCK, precondition=Precondition(during=during)))], kept).outcome is answer
+    assert replayed([run(replace(STUCK, precondition=found))], kept).outcome is answer
 
 
 def test_the_case_as_it_was_found_cannot_choose_the_system() -> None:
