@@ -132,21 +132,25 @@ def _is_same_phase(result: CheckResult, wanted: StoredViolation) -> bool:
     return not (wanted.precondition.during or follows_restart)
 
 
-def with_rate(case: Case, runs: Sequence[Run]) -> Case:
-    """Return the case with the reproduction rate, precondition and repeat count measured in its replays, `runs`."""
+def with_rate(case: Case, runs: Sequence[Run], unfinished: int = 0) -> Case:
+    """Return the case with the reproduction rate, precondition and repeat count measured in its replays, `runs`.
+
+    A further `unfinished` replays count as passed.
+    """
+    attempts = len(runs) + unfinished
     wanted = case.violation
     assert wanted is not None
     failed = [(run, check_result) for run in runs if (check_result := find_in(run.results, wanted))]
     executions = [result for run, _ in failed for result in _executions(run.coverage, wanted.round)]
     needs_precondition = _needs_precondition(executions, default=wanted.needs_precondition)
     # If any replay passed, an early failure was luck, and fewer repetitions would fail less often than measured.
-    if isinstance(case.body, Rounds) and failed and len(failed) == len(runs):
+    if isinstance(case.body, Rounds) and failed and len(failed) == attempts:
         case = case.repeated(max(_failed_repetition(check_result, run, case.body) for run, check_result in failed))
     seen = [*(check_result.precondition for _, check_result in failed), wanted.precondition]
     if preconditions := [precondition for precondition in seen if precondition]:
         wanted = replace(wanted, precondition=_common_precondition(preconditions))
     return case.with_violation(
-        replace(wanted, needs_precondition=needs_precondition, reproduced=len(failed), attempts=len(runs))
+        replace(wanted, needs_precondition=needs_precondition, reproduced=len(failed), attempts=attempts)
     )
 
 

@@ -30,6 +30,10 @@ EXIT_S = 15.0
 class TimeUpError(Exception):
     """The time limit expired before all cases returned a result."""
 
+    def __init__(self, overtaken: int = 0) -> None:
+        self.overtaken = overtaken
+        """The unfinished cases that began before one of the results which the time limit has released."""
+
 
 @dataclass(frozen=True)
 class WorkerPool:
@@ -63,8 +67,10 @@ class WorkerPool:
         unyielded: list[Future[T]] = []
         while True:
             if is_time_up and is_time_up():
-                yield from [future.result() for future in unyielded if future.done()]
-                raise TimeUpError
+                finished = [future for future in unyielded if future.done()]
+                yield from (future.result() for future in finished)
+                begun = unyielded.index(finished[-1]) + 1 if finished else 0
+                raise TimeUpError(overtaken=begun - len(finished))
             running = [future for future in unyielded if not future.done()]
             if ready := [future for future in (unyielded[:1] if in_order else unyielded) if future not in running]:
                 unyielded.remove(ready[0])

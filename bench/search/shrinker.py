@@ -259,18 +259,24 @@ class Shrinker:
         results = self._run_all(cases, in_order=True, is_time_up=lambda: time.monotonic() > deadline_s)
         left_s = deadline_s - time.monotonic()
         with closing(results), showing(self._out, "replaying the smallest case", left_s) as progress:
-            for result in results:
-                runs.append(result.finished_run)
-                if check_result := find_in(result.finished_run.results, wanted):
-                    failed = replace(result, result=check_result, other_violations=())
-                    reproduced += 1
-                progress.done = f"replaying the smallest case: {reproduced} of {len(runs)} failed"
-                progress.share = len(runs) / RATE_ATTEMPTS
-                yield replace(failed, case=with_rate(case, runs))
-                passed = len(runs) - reproduced
-                is_hopeless = may_give_up and passed - reproduced >= HOPELESS_LEAD
-                if is_hopeless or reproduced == len(runs) == CERTAIN_ATTEMPTS:
-                    return
+            try:
+                for result in results:
+                    runs.append(result.finished_run)
+                    if check_result := find_in(result.finished_run.results, wanted):
+                        failed = replace(result, result=check_result, other_violations=())
+                        reproduced += 1
+                    progress.done = f"replaying the smallest case: {reproduced} of {len(runs)} failed"
+                    progress.share = len(runs) / RATE_ATTEMPTS
+                    yield replace(failed, case=with_rate(case, runs))
+                    passed = len(runs) - reproduced
+                    is_hopeless = may_give_up and passed - reproduced >= HOPELESS_LEAD
+                    is_certain = reproduced == len(runs) == CERTAIN_ATTEMPTS and time.monotonic() < deadline_s
+                    if is_hopeless or is_certain:
+                        return
+            except TimeUpError as error:
+                if error.overtaken:  # For the same reason, those count as replays that have not failed.
+                    yield replace(failed, case=with_rate(case, runs, unfinished=error.overtaken))
+                raise
 
 
 def as_test_hint(failed: CaseResult) -> str:

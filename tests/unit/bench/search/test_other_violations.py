@@ -72,8 +72,9 @@ def test_attempts_behind_a_slow_one_free_their_worker_and_survive_the_time_limit
         )
         try:
             assert [next(results), next(results)] == quick
-            with pytest.raises(TimeUpError):
+            with pytest.raises(TimeUpError) as raised:
                 next(results)
+            assert raised.value.overtaken == 1
         finally:
             released.set()
 
