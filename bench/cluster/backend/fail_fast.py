@@ -19,7 +19,7 @@ POLL_S = 1.0
 """The interval at which a live run calls `check_if_due` in the background."""
 CPU_SHARE = 0.05
 """The fraction of a core spent on checks, unless that would leave more than `LONG_PAUSE_S` between two of them."""
-LONG_PAUSE_S = 2.0
+LONG_PAUSE_S = 5.0
 MAX_CPU_SHARE = 0.15
 STABLE_BEFORE_HEAL_S = 0.2
 """How long the faults must be unchanged before a check may delay a heal. An earlier delay could hide a race."""
