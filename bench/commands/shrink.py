@@ -42,7 +42,7 @@ def shrink_command(options: CaseOptions, source: str, round_file: str | None, li
     limit_s = SHRINK_S if limit_ms is None else limit_ms / 1000
     reduces = not lacks_only_rate(case)
     if not reduces:
-        print_lines(out, "this case is already reduced, so only its failure rate is measured")
+        print_lines(out, "measuring only the failure rate of this reduced case; another `shrink` may reduce it further")
     smallest, replay = Shrinker(out, runner, failed, others).shrink(limit_s, is_quick=limit_ms is None, reduces=reduces)
     print_run(out, smallest.finished_run, replay, smallest.result)
     print_lines(out, as_test_hint(smallest))

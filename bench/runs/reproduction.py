@@ -128,7 +128,7 @@ def _is_same_phase(result: CheckResult, wanted: StoredViolation) -> bool:
     if set(signature(result).faults) - set(found.faults):  # A precondition lists no fault that is still active.
         return True
     # A case ends with a restart of all nodes. A cluster that does not survive it has another bug.
-    follows_restart = found.requests and "kill" in found.faults and "kill" not in wanted.precondition.faults
+    follows_restart = found.requests and "kill" in found.faults and "kill" not in wanted.signature.faults
     return not (wanted.precondition.during or follows_restart)
 
 
@@ -334,7 +334,9 @@ class Reproduction:
         """Return a phrase for the deciding attempt, if that ran the original case or had another violation."""
         if self.outcome is ReplayOutcome.FAILED:
             other, *_ = self._violations_of(self.failed[0])
-            return f"an attempt had another violation, {other.verdict} '{signature(other)}'"
+            is_later = not _is_same_phase(other, self._violation) and _has_symptom(other, self._violation.signature)
+            phase = ", with all faults healed" if is_later else ""
+            return f"an attempt had another violation, {other.verdict} '{signature(other)}'{phase}"
         if self._original and self._original.outcome is ReplayOutcome.REPRODUCED:
             return "the original case (before shrinking) still fails"
         return None

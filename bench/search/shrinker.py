@@ -61,10 +61,11 @@ class OtherViolations:
 
     def _is_known(self, found: CheckResult) -> bool:
         # A cancelled attempt lacks the final reads, which would tell a lost write from a stale read.
-        symptoms = {violation.signature.symptom for violation in self.known}
-        if found.anomaly is Anomaly.LOST_OR_STALE and symptoms & {Anomaly.LOST_WRITE, Anomaly.STALE_READ}:
-            return True
-        return any(find_in([found], violation) for violation in self.known)
+        readings = [found]
+        if found.anomaly is Anomaly.LOST_OR_STALE and found.signature:
+            for symptom in (Anomaly.LOST_WRITE, Anomaly.STALE_READ):
+                readings.append(replace(found, signature=structs.replace(found.signature, symptom=symptom)))
+        return any(find_in(readings, violation) for violation in self.known)
 
     def _report(self, failure: CaseResult) -> None:
         self.known.append(failure.wanted)
@@ -90,11 +91,13 @@ def failure_to_shrink(out: Console, runner: CaseRunner, case: Case, source: str,
     if earlier and (failed := earlier.find_recurrence(kept)):
         return failed
     attempts: list[CaseResult] = []
-    *_, last = follow(out, runner.reproduce(case, on_result=attempts.append))
-    if failed := last.find_recurrence(kept):
-        others.known.append(failed.wanted)
-    for attempt in attempts:
-        others(attempt)
+    try:
+        *_, last = follow(out, runner.reproduce(case, on_result=attempts.append))
+        if failed := last.find_recurrence(kept):
+            others.known.append(failed.wanted)
+    finally:
+        for attempt in attempts:
+            others(attempt)
     if failed:
         return failed
     problem = f"{kept.signature} did not recur" if kept else f"the case is {last.result.verdict}"
@@ -121,7 +124,7 @@ def shrink_failures(out: Console, search: Search, limit_s: float) -> None:
     def priority(signature: str) -> tuple[int, float]:
         return failures[signature].result.verdict.rank, search.totals.found_s.get(signature, 0.0)
 
-    others = OtherViolations(out, (failure.wanted for failure in failures.values()), search)
+    others = OtherViolations(out, (failures[signature].wanted for signature in search.result.signatures), search)
     for signature in sorted(search.result.signatures, key=priority):
         if not failures[signature].is_shrunk and deadline_s - time.monotonic() > QUICK_S:
             _shrink_failure(out, search, signature, deadline_s, others)
@@ -172,7 +175,9 @@ class Shrinker:
                 if original and (has_several_rounds(original) or not reduces):  # Otherwise it is among the fallbacks.
                     self._revert_if_not_reproduced(original, deadline_s)
         smallest = self._smallest
-        if smallest.case.violation and smallest.run is not found.run:  # Its ID then stands for the smallest case.
+        # The run's ID then stands for the smallest case, unless it stands for a worse violation of that run.
+        is_decisive = smallest.result == smallest.finished_run.decisive
+        if smallest.case.violation and smallest.run is not found.run and is_decisive:
             store.write_atomically(smallest.finished_run.folder / store.CASE, smallest.case.to_json())
         write_report(smallest.finished_run.folder)
         return smallest, terminal.replay_command_for(_file_of(found), found.finished_run.stored.manifest)
@@ -236,6 +241,8 @@ class Shrinker:
 
     def _revert_if_not_reproduced(self, case: Case, deadline_s: float) -> None:
         """Save and measure the `case` from before shrinking, if the saved one has passed all of its replays."""
+        if time.monotonic() > deadline_s:  # Some of those replays did not finish.
+            return
         violation = self._smallest.case.violation
         if violation and violation.attempts == RATE_ATTEMPTS and not violation.reproduced:
             print_lines(self._out, "it failed only by chance; falling back to the case from before shrinking")
