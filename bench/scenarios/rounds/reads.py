@@ -132,8 +132,9 @@ def new_leader_reads(cluster: Cluster, context: RoundContext) -> None:
     is_known = cluster.supports("leader", "one_leader")
     with context.load.only_reading(cluster.others(old)) if is_known else contextlib.nullcontext():
         delay_all_links(cluster, latency_ms=50)
-        cluster.wait_for_writes(5)
+        has_written = cluster.wait(2 * context.election_s, until=cluster.writes_condition(3))
         context.partition(near)
+        context.observe("the cut follows right after a write", bool(has_written))
         cut_s = cluster.now_s
     cluster.wait_for_writes(on=shared + far)
     observe_early_reads(cluster, context, shared + far, cut_s)
