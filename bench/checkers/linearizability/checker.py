@@ -158,7 +158,7 @@ def check_linearizable(calls: Sequence[Call], model: Model, budget: Budget | Non
 
 
 def why_malformed(calls: Sequence[Call], model: Model) -> str | None:
-    """Return why the calls are not a well-formed history for the model, or an empty string."""
+    """Return why the calls are not a well-formed history for the model, or None."""
     if not calls:
         return "there is no operation to check"
     for call in calls:
