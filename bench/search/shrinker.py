@@ -64,7 +64,7 @@ class OtherViolations:
         readings = [found]
         if found.anomaly is Anomaly.LOST_OR_STALE and found.signature:
             for symptom in (Anomaly.LOST_WRITE, Anomaly.STALE_READ):
-                readings.append(replace(found, signature=structs.replace(found.signature, symptom=symptom)))
+                readings.append(replace(found, signature=found.signature._replace(symptom=symptom)))
         return any(find_in(readings, violation) for violation in self.known)
 
     def _report(self, failure: CaseResult) -> None:

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from bench.core.case import Case
-from bench.core.verdict import CheckResult, Verdict
+from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.core.violation import FailureSignature
 from bench.runs import case_file
 from bench.runs.reproduction import without_rate
@@ -35,6 +35,20 @@ def test_a_search_counts_what_its_shrinking_proves(
     result = bench(tmp_path, f"{SHORT_SEARCH} --seeds 1 {options}")
     assert result.exit_code == status, result.output
     assert result.output.count("an attempt found another violation") == (status == 1)
+
+
+@pytest.mark.parametrize(("fault", "is_other"), [("cut", False), ("power_loss", True)])
+def test_an_unfinished_proof_of_the_same_bug_is_no_other_violation(
+    fault: str, is_other: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first = iter([replace(LOST, signature=FailureSignature(Anomaly.LOST_WRITE, faults=("cut",)))])
+    later = replace(
+        LOST, anomaly=Anomaly.LOST_OR_STALE, signature=FailureSignature(Anomaly.LOST_OR_STALE, faults=(fault,))
+    )
+    simulate_clusters(monkeypatch, lambda _: next(first, later))
+    result = bench(tmp_path, f"{SHORT_SEARCH} --seeds 1")
+    assert "failed again in 0 of 1" in result.output
+    assert ("an attempt found another violation" in result.output) == is_other
 
 
 @pytest.mark.parametrize("results", [[LOST], []])
