@@ -91,7 +91,7 @@ def test_a_system_gets_its_expected_verdict(name: str, scenario: str, tmp_path: 
         assert known is not None
         assert known.is_in(run), explain(run.stored)
         failed_disks = {failure.node for failure in run.stored.evidence().records(DiskFailed)}
-        assert any(f": {node} did not " in run.decisive.reason for node in failed_disks), explain(run.stored)
+        assert any(f": {node} " in run.decisive.reason for node in failed_disks), explain(run.stored)
     hidden = {result.verdict for result in run.results} - {run.verdict, Verdict.VALID, Verdict.SKIPPED}
     assert not hidden, explain(run.stored)
 
