@@ -27,7 +27,7 @@ MIN_FAILOVER_S = 2.0
 FAILOVER_SHARE = 0.2
 """The share of the unscaled deadline that an ordinary failover takes: two election timeouts."""
 SPLIT_VOTE_S = 1.5
-"""The further time for an election that the statuses show to be still going on."""
+"""The further time for a majority whose statuses show no leader yet. Its first election may have been a split vote."""
 DECLARED_SHARE = 0.5
 """The share for a failover of the time that a system config adds to the deadline."""
 DELAYS_PER_FAILOVER = 10
@@ -80,7 +80,7 @@ def _connected_majorities(evidence: Evidence) -> list[Majority]:
 def _final_stall(majority: Majority, access: Access, shard_key: str, evidence: Evidence) -> Outage | None:
     """Return the stall with which the majority's interval ends, or None if it has none that outlasts a failover."""
     until_s = majority.until_s
-    served_s, unserved = _requests_after_last_response(majority, access, shard_key, evidence)
+    served_s, unserved = _requests_since_last_served(majority, access, shard_key, evidence)
     if not unserved:
         return None
     stalled = majority._replace(since_s=_stall_start_s(unserved, served_s, until_s, evidence))
@@ -97,12 +97,17 @@ def _final_stall(majority: Majority, access: Access, shard_key: str, evidence: E
         return None
 
     # Requests fail during any failover. Only one that is unserved after it says something about the system.
+    # The failover begins at the fault, even if the first request comes later.
     due_s = after_awake(evidence.timeline, min(stalled.since_s, _last_fault_s(majority, evidence)), allowed_s)
     if slow:  # The bench sends no probes under latency, so it cannot demand a request to each node.
         was_tried = _has_overdue_request(majority, unserved, due_s)
     else:
-        if _is_still_electing(majority, due_s, evidence):  # After a split vote, a correct system needs another timeout.
+        if _is_known_leaderless(
+            majority, due_s, evidence
+        ):  # After a split vote, a correct system needs another timeout.
             due_s += SPLIT_VOTE_S
+        if due_s > until_s:
+            return None
         was_tried = _was_tried(majority._replace(since_s=due_s), unserved, evidence)
     if not was_tried:
         return None
@@ -115,10 +120,13 @@ def _final_stall(majority: Majority, access: Access, shard_key: str, evidence: E
     return Outage(result, lasted_s, is_leader_disk_hang=_has_slow_leader_disk(stalled, evidence))
 
 
-def _requests_after_last_response(
+def _requests_since_last_served(
     majority: Majority, access: Access, shard_key: str, evidence: Evidence
 ) -> tuple[float, list[Operation]]:
-    """Return when the interval last had such a request served, or else its start, and the requests open after that."""
+    """Return when such a request was last served, or else the interval's start, and those that failed or hung since.
+
+    A request is served if its result `is_final`: it succeeded, or its condition was false. A refusal is not.
+    """
     served_s = majority.since_s
     sent = []
     for op in liveness.requests_of_kind(access, shard_key, evidence):
@@ -153,7 +161,7 @@ def _last_fault_s(majority: Majority, evidence: Evidence) -> float:
     return max(majority.since_s, *began_s)
 
 
-def _is_still_electing(majority: Majority, at_s: float, evidence: Evidence) -> bool:
+def _is_known_leaderless(majority: Majority, at_s: float, evidence: Evidence) -> bool:
     """Return whether the system reports its leaders, and the majority had none at that time."""
     reports_leaders = bool(leaders_between(evidence, 0.0, majority.until_s)) or any(evidence.traces.values())
     return reports_leaders and majority.nodes.isdisjoint(leaders_between(evidence, at_s, at_s))
