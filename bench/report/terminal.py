@@ -92,7 +92,7 @@ def explain(run: StoredRun, *, whole: bool = False) -> str:
         **stuck_nodes(notable(everything), evidence, None if whole else MAX_STACKS),
         "other checks": results(others, evidence, system) if whole else [],
         "recovery checks since the last fault": [
-            f"{row.state:12}{row.subject} {row.check}: {row.detail}" for row in checklist
+            f"{row.state:13}{row.subject} {row.check}: {row.detail}" for row in checklist
         ],
         "timeline, in seconds from the start": events,
     }
