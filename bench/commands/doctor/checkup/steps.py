@@ -450,7 +450,8 @@ class _Steps:
             return advice if missing.change else None  # With shards or without a leader, no change helps.
         client = next(backend.client_numbers)
         backend.client_timeouts_s[client] = LOCAL_READ_S * backend.plan.settings.wait_factor
-        read = GetAll((self._keys.key,)) if backend.supports("get_all") else Get(self._keys.key)
+        key = f"{self._keys.key}-local"  # The history lacks the writes of the other steps, so it must not read them.
+        read = GetAll((key,)) if backend.supports("get_all") else Get(key)
         for node in nodes:
             backend.call(client, node, read)  # Opening a connection can need a majority.
             with backend.processes.faults.applied(self._cluster.others(node), NodeState(paused=True)):
