@@ -39,15 +39,17 @@ STALE_READ = Symptom(Verdict.INVALID, "(lost write or )?stale read")
 LOST_MESSAGE = Symptom(Verdict.INVALID, "lost message")
 DIVERGED = Symptom(Verdict.INVALID, "replicas differ")
 STUCK_FOLLOWER = outage(
-    r"no recovery after (full_disk|failed_fsync).*?: n\d (did not|has not)", "pipelining replication"
+    r"no recovery .*(full_disk|failed_fsync).*: n\d did not (catch up|complete a majority)", "pipelining replication"
 )
 REFUSED_LOGINS = outage("no recovery after full_disk.*ACCESS_REFUSED")
 
 SYMPTOMS = {
     "consul_old_snapshot": [crash("panic: log not found")],
-    "dqlite_213": [outage("no recovery after full_disk")],
+    "dqlite_213": [outage(r"no recovery .*full_disk.*: n\d did not catch up")],
     "dqlite_retry": [Symptom(Verdict.INVALID, "write took effect twice")],
-    "dragonboat_clock": [outage("no (writes|recovery) after .*clock_jump")],
+    "dragonboat_clock": [
+        outage(r"no recovery .*clock_jump.*: n\d (acknowledged no new write, although|did not catch up)")
+    ],
     "etcd_22340": [crash("slice bounds out of range")],
     "etcd_old_database": [LOST_WRITE, DIVERGED],
     "galera_remerge": [LOST_WRITE, STALE_READ, crash("Reversing history")],
@@ -66,10 +68,10 @@ SYMPTOMS = {
     "ratis_unsynced_snapshot": [crash("java.io.EOFException")],
     "redis_failover": [LOST_WRITE],
     "seaweedfs_compaction": [LOST_WRITE],
-    "seaweedfs_votes": [outage("no writes")],
+    "seaweedfs_votes": [outage(r"no writes after cut: n\d, n\d were up.*Not current leader")],
     "sentinel_stuck": [outage("no writes")],
     "valkey_clock": [outage("no .*clock_jump.*(CLUSTERDOWN|ClusterDown)")],
-    "valkey_nodes_conf": [outage("no .*power_loss", "No cluster configuration found")],
+    "valkey_nodes_conf": [outage("split views .*power_loss.*(not list|ClusterDown)")],
     "vault_paused": [STALE_READ],
     "vault_unseal": [STALE_READ],
     "zookeeper_2003": [LOST_WRITE],
