@@ -73,7 +73,7 @@ SYMPTOMS = {
     "valkey_clock": [outage("no .*clock_jump.*(CLUSTERDOWN|ClusterDown)")],
     "valkey_nodes_conf": [outage("split views .*power_loss.*(not list|ClusterDown)")],
     "vault_paused": [STALE_READ],
-    "vault_unseal": [STALE_READ],
+    "vault_unseal": [STALE_READ, DIVERGED],
     "zookeeper_2003": [LOST_WRITE],
     "zookeeper_2332": [crash("java.io.EOFException")],
     "zookeeper_4646": [LOST_WRITE],
