@@ -99,7 +99,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 def select_and_order(config: pytest.Config, items: list[pytest.Item]) -> None:
-    if not config.pluginmanager.hasplugin("timeout"):
+    if not hasattr(config.option, "timeout"):
         raise pytest.UsageError("these tests need pytest-timeout; run: pip install -r requirements.txt")
     if config.getoption("timeout", None) is None:
         for item in items:
