@@ -69,7 +69,7 @@ SYMPTOMS = {
     "redis_failover": [LOST_WRITE],
     "seaweedfs_compaction": [LOST_WRITE],
     "seaweedfs_votes": [outage(r"no writes after cut: n\d, n\d were up.*Not current leader")],
-    "sentinel_stuck": [outage("no writes")],
+    "sentinel_stuck": [outage("no (writes|linearizable reads) after kill", "failover-state-reconf-slaves")],
     "valkey_clock": [outage("no .*clock_jump.*(CLUSTERDOWN|ClusterDown)")],
     "valkey_nodes_conf": [outage("split views .*power_loss.*(not list|ClusterDown)")],
     "vault_paused": [STALE_READ],
