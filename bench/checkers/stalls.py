@@ -102,10 +102,8 @@ def _final_stall(majority: Majority, access: Access, shard_key: str, evidence: E
     if slow:  # The bench sends no probes under latency, so it cannot demand a request to each node.
         was_tried = _has_overdue_request(majority, unserved, due_s)
     else:
-        if _is_known_leaderless(
-            majority, due_s, evidence
-        ):  # After a split vote, a correct system needs another timeout.
-            due_s += SPLIT_VOTE_S
+        if _is_known_leaderless(majority, due_s, evidence):
+            due_s += SPLIT_VOTE_S  # After a split vote, a correct system needs another timeout.
         if due_s > until_s:
             return None
         was_tried = _was_tried(majority._replace(since_s=due_s), unserved, evidence)
