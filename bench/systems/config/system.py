@@ -259,7 +259,7 @@ class ConfiguredSystem(System):
         return self.form_cluster(["actions"])  # The unrecorded probe could take the test's message from a queue.
 
     def _probes(self, stages: Collection[Stage]) -> Iterator[Callable[[], str | None]]:
-        """Yield a new cluster's setup steps and readiness checks. Each returns a problem, or "" once it succeeds.
+        """Yield a new cluster's setup steps and readiness checks. Each returns a problem, or None once it succeeds.
 
         Take the next step only after the previous one has succeeded, because the code between them acts on the nodes.
         """
