@@ -11,6 +11,7 @@ from bench.cluster.backend.state import Recorder
 from bench.cluster.recovery.checklist import RecoveryCheck
 from bench.core.case import Plan
 from bench.core.operations import Request, Response
+from bench.core.timeline import Converged, select
 from bench.report.terminal import explain
 from bench.runs.runner import Run
 from bench.workloads.key_value.requests import GetAll
@@ -38,7 +39,10 @@ class Entry(NamedTuple):
 
 
 class Follower(ToyBackend):
-    """A store with one log, whose linearizable reads are always right. `behaviour` decides what n2 applies."""
+    """A store with one log, whose linearizable reads are always right. `behaviour` decides what n2 applies.
+
+    With "ignores_deletion", n3 has that bug too.
+    """
 
     def __init__(self, behaviour: str, plan: Plan, recorder: Recorder, **options: Any) -> None:
         super().__init__(None, "", plan, recorder, **options)
@@ -52,7 +56,10 @@ class Follower(ToyBackend):
                 return Response(Outcome.UNKNOWN, "timeout")
             return Response(Outcome.OK, modify_index=self._append(key, request.items[0].value))
         log = self._log
-        if node == "n2" and request.access is Access.STALE_READ:
+        followers = ("n2", "n3") if self._behaviour == "ignores_deletion" else ("n2",)
+        if node in followers and request.access is Access.STALE_READ:
+            if self._behaviour == "refuses_at_last" and self._has_converged():
+                return REFUSED
             if self._behaviour == "refuses" or (self._behaviour == "refuses_later" and self.now_s > 15):
                 return REFUSED
             if self._behaviour == "commits_late" and all(entry.key != IN_DOUBT for entry in log):
@@ -69,10 +76,16 @@ class Follower(ToyBackend):
         self._log.append(Entry(key, value, len(self._log) + 1, self.now_s))
         return len(self._log)
 
+    def _has_converged(self) -> bool:
+        return any(select(self.timeline, Converged))
+
     def _applied(self) -> list[Entry]:
         log = self._log
+        without_overwrite = [entry for entry in log if entry.value != "12"]
         return {
-            "ignores_overwrite": [entry for entry in log if entry.value != "12"],
+            "ignores_overwrite": without_overwrite,
+            "refuses_at_last": without_overwrite,
+            "catches_up_at_last": log if self._has_converged() else without_overwrite,
             "ignores_deletion": [entry for entry in log if entry.value is not None],
             "keeps_uncommitted": [*log, Entry(IN_DOUBT, "11", 99, 0.0)],
             "miscounts": [entry._replace(version=77) if entry.key == "price" else entry for entry in log],
@@ -125,6 +138,10 @@ def test_a_wrong_copy_is_invalid(bug: str, difference: str, functions: str, tmp_
     assert f"replicas differ: n2 has caught up, but its own copy of {difference}" in run.decisive.reason
 
 
+def test_a_second_wrong_copy_is_not_waited_for(tmp_path: Path) -> None:
+    assert why_skipped(run_with("ignores_deletion", tmp_path)) == "n3: the run was already INVALID"
+
+
 def test_a_copy_that_applies_nothing_more_is_an_outage(tmp_path: Path) -> None:
     run = run_with("stops", tmp_path)
     assert run.verdict is Verdict.OUTAGE, explain(run.stored)
@@ -132,7 +149,16 @@ def test_a_copy_that_applies_nothing_more_is_an_outage(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    "behaviour", ["correct", "lags", "has_a_backlog", "awaits_next_write", "applies_in_parallel", "commits_late"]
+    "behaviour",
+    [
+        "correct",
+        "lags",
+        "has_a_backlog",
+        "awaits_next_write",
+        "applies_in_parallel",
+        "commits_late",
+        "catches_up_at_last",
+    ],
 )
 def test_a_late_copy_is_compared_and_passes(behaviour: str, tmp_path: Path) -> None:
     run = run_with(behaviour, tmp_path)
@@ -150,6 +176,7 @@ def test_only_a_shared_key_may_differ(shared: str, verdict: Verdict, tmp_path: P
     [
         ("refuses", "", "", "n2: refused the local reads"),
         ("refuses_later", "", "", "n2: was behind, and then refused"),
+        ("refuses_at_last", "", "", "n2: differed, but the last reads failed"),
         ("stores_a_part", "", "", "n2: stores only some of the new keys"),
         ("ignores_overwrite", "", 'unsupported = ["leader"]', "lists leader as unsupported"),
         ("stops", "", 'synchronous_replication = "false"', "n2: showed no new write"),

@@ -165,6 +165,14 @@ def test_a_lagging_node_of_a_system_with_a_short_log_receives_a_snapshot(tmp_pat
     assert snapshots_seen(probe.coverage.rounds) == [True]
 
 
+@pytest.mark.long
+def test_a_violation_ends_the_measurement_of_failovers_and_fails_the_checkup(project: Project) -> None:
+    shutil.copytree(ROOT / "tests/acceptance/sample", project.folder / "db")
+    output = project.run("bench doctor --system db/full.toml@bug=crash_on_step_down", status=1)
+    assert "the measuring run is CRASH" in output
+    assert "snapshot for a lagging node: not measured" in output
+
+
 def mistake(name: str, old: str, new: str, step: str, *shown: str, is_long: bool = True) -> object:
     return pytest.param(old, new, step, shown, id=name, marks=[pytest.mark.long] if is_long else [])
 

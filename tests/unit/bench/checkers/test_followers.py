@@ -2,10 +2,10 @@
 
 import pytest
 
-from bench.checkers.followers import followers_serve
+from bench.checkers.followers import followers_serve, leaders_between
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Response
-from bench.core.timeline import Killed, ServiceMeasured, Started
+from bench.core.timeline import Killed, ServiceMeasured, Started, Status
 from bench.workloads.key_value.requests import Get, Put
 from tests.unit.bench.operations import LOST, as_evidence, operation
 
@@ -46,3 +46,16 @@ def test_without_a_measurement_a_failover_is_not_taken_for_two_servers(second_s:
 def test_followers_may_refuse_stale_reads_only_with_linearizable_writes(consistency: str, must_serve: bool) -> None:
     evidence = Evidence((), {}, (), guarantees={"consistency": consistency})
     assert followers_serve(operation(1, Get("x"), LOST), evidence, HEALED_S) == must_serve
+
+
+@pytest.mark.parametrize(("served_by", "must_serve"), [("all", True), ("leader", False)])
+def test_the_system_config_overrules_the_measurement(served_by: str, must_serve: bool) -> None:
+    measured = ServiceMeasured(1, "put", Access.WRITE, NODES, not must_serve)
+    evidence = Evidence((), {}, (measured,), guarantees={"served_by": served_by})
+    assert followers_serve(REFUSED, evidence, HEALED_S) == must_serve
+
+
+def test_a_leader_counts_until_it_is_killed() -> None:
+    evidence = Evidence((), {}, (Status(1, "n3", 1, "Leader", 1), Killed(5, "n3")))
+    assert leaders_between(evidence, 4, 9) == {"n3"}
+    assert not leaders_between(evidence, 6, 9)

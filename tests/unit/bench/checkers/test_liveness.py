@@ -29,10 +29,12 @@ from bench.core.timeline import (
     Exited,
     Killed,
     Logged,
+    Probed,
     Ready,
     Record,
     RecoveryFinished,
     ScenarioEnded,
+    ShardsFound,
     ShutDown,
     Stall,
     StallOutcome,
@@ -686,6 +688,112 @@ def test_an_expected_delay_does_not_cover_the_need_for_a_restart() -> None:
 @pytest.mark.parametrize(("outcome", "verdict"), [(None, "VALID"), (StallOutcome.DATA_IS_LOST, "SKIPPED")])
 def test_other_recoveries_are_no_outage(outcome: StallOutcome | None, verdict: str) -> None:
     assert check_recovery(outcome).verdict == verdict
+
+
+# Exceptions to the deadline
+
+N1_LEADS = Status(0.5, "n1", 0.5, "Leader", 2)
+SHARDS = ShardsFound(0.5, ("k", "other"))
+
+
+@pytest.mark.parametrize(
+    ("records", "is_outage"),
+    [
+        pytest.param([N1_LEADS], True, id="a follower"),
+        pytest.param([], False, id="perhaps the leader"),
+        pytest.param([N1_LEADS, SHARDS], False, id="perhaps the leader of a shard"),
+    ],
+)
+def test_a_slow_node_excuses_failures_unless_it_is_known_to_follow(records: list[Record], is_outage: bool) -> None:
+    result = check_history(requests(), *records, *active(SlowDisk("n3", 1000), 1))
+    assert (result.verdict is Verdict.OUTAGE) == is_outage
+
+
+@pytest.mark.parametrize(("latency_ms", "is_outage"), [(1000, False), (6000, True)])
+def test_a_leader_behind_a_huge_latency_must_be_replaced(latency_ms: int, is_outage: bool) -> None:
+    result = check_history(requests(), N1_LEADS, *active(Delay(sources=("n1",), latency_ms=latency_ms), 1))
+    assert (result.verdict is Verdict.OUTAGE) == is_outage
+
+
+def test_one_shard_does_not_hide_the_outage_of_another() -> None:
+    result = check_history(requests() + requests(response=OK, request=Put("other", "v")), SHARDS)
+    assert "for the shard of the key k " in result.reason
+
+
+def test_requests_that_succeed_only_after_the_deadline_are_an_outage() -> None:
+    history = [Operation(0, node, PUT, OK, at_s, 20) for at_s in range(2, 19) for node in THREE]
+    assert check_history(history).verdict is Verdict.OUTAGE
+
+
+@pytest.mark.parametrize(("served", "is_outage"), [([], True), ([operation(9, PUT, OK)], False)])
+def test_a_response_to_another_client_restarts_the_wait_for_a_leader(served: list[Operation], is_outage: bool) -> None:
+    result = check_history([*served, *requests(10, 16)], Probed(10, "n1", client=0, since_s=1))
+    assert (result.verdict is Verdict.OUTAGE) == is_outage
+
+
+def test_a_response_of_an_unhealthy_node_counts_as_service_without_the_probes_too() -> None:
+    history = requests(nodes=["n1", "n2"]) + requests(response=OK, nodes=["n3"])
+    cut = active(Cut(links=links("n1->n3")), 1)
+    assert check_history(history, *cut, Probed(5, "n1", client=9)).verdict is Verdict.VALID
+
+
+def test_rare_reads_show_an_outage_while_another_client_writes() -> None:
+    writes = [Operation(1, "n1", PUT, OK, at_s, at_s + 0.1) for at_s in range(1, 30)]
+    reads = requests(2, 3, request=FRESH) + requests(20, 21, request=FRESH)
+    assert check_history(writes + reads).verdict is Verdict.OUTAGE
+
+
+# The explanation of an outage
+
+
+def test_a_skipped_check_says_why_its_suspicion_does_not_count() -> None:
+    assert "not every healthy node was tried" in check_history(requests(nodes=["n1"])).reason
+    assert "is waived" in check_history(requests(), expected=(Expected(outage="any"),)).reason
+
+
+def test_the_responses_of_a_node_come_with_its_role_and_its_successes() -> None:
+    heading, failed, served, *_ = check_history(requests() + requests(response=OK, request=FRESH), N1_LEADS).details
+    assert "n1 (last seen as Leader in term 2)" in heading
+    assert failed.endswith("put: no response")
+    assert served.endswith("get: ok")
+
+
+def test_an_outage_that_something_else_ended_did_not_end_by_itself() -> None:
+    history = requests(2, 16) + requests(16, 30, OK)
+    assert "a further fault" in check_history(history, *active(Pause("n3"), 15)).notes[0]
+    restart = RecoveryFinished(17, 14, Stall(15, "stuck"), StallOutcome.SERVED_AFTER_RESTART)
+    assert not check_history(history, restart).notes
+
+
+def test_a_leader_that_steps_down_without_a_fault_is_no_slow_failover() -> None:
+    assert not check_history(requests(), N1_LEADS, Status(1, "n1", 1, "Follower", 2)).advice
+
+
+def test_the_bundled_node_gets_no_advice_on_a_system_config() -> None:
+    result = check(traces=up(n3=leads(0.5, 1)), timeline=active(Pause("n3"), 1))
+    assert result.verdict is Verdict.OUTAGE
+    assert not result.advice
+
+
+def stalled_n3(history: Iterable[Operation], *, is_about_views: bool = False) -> CheckResult:
+    stall = Stall(29, "stuck", ("n3",), ("the status of n3",), is_about_views)
+    finished = RecoveryFinished(29, 10, stall, StallOutcome.GAVE_UP_WITHOUT_RESTART)
+    return service_recovers(Evidence(tuple(history), {}, (N1_LEADS, finished)))
+
+
+@pytest.mark.parametrize(
+    ("response", "is_about_views", "first"),
+    [(LOST, False, "requests to n3"), (OK, False, "the status"), (LOST, True, "the status")],
+)
+def test_a_failed_recovery_begins_with_what_shows_it(response: Response, is_about_views: bool, first: str) -> None:
+    result = stalled_n3(requests(response=response), is_about_views=is_about_views)
+    assert result.details[0].startswith(first)
+    assert not result.advice
+
+
+def test_a_failed_recovery_says_since_when_its_node_was_silent() -> None:
+    result = stalled_n3([operation(3.5, PUT, OK, "n3"), *requests(5)])
+    assert result.notes == ("n3 had served no request for 25 s",)
 
 
 # Nodes with liveness bugs

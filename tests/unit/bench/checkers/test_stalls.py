@@ -1,15 +1,17 @@
 """Each situation in which unserved requests until a heal are no stall, beside the nearest one in which they are."""
 
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 
 import pytest
 
 from bench.checkers.stalls import service_resumes_during_faults
 from bench.core.evidence import Evidence
+from bench.core.expected import LEADER_DISK_HANG, Expected
 from bench.core.operations import Operation, Outcome, Request, Response
 from bench.core.timeline import BenchStalled, Probed, Record, ScenarioEnded, Started, Status
 from bench.workloads.key_value.requests import Freshness, Get, Put
-from faults.kinds import Cut, Delay, Pause
+from faults.kinds import Cut, Delay, Pause, Reset, SlowDisk
 from tests.unit.bench.records import NODES, active, in_order, links
 
 OK = Response(Outcome.OK)
@@ -102,3 +104,26 @@ def test_a_request_just_before_the_heal_may_still_be_on_its_way(invoked_s: float
 def test_readers_get_time_to_try_again_once_the_writes_resume(resumed_s: float, warns: bool) -> None:
     writes = [*sent(1, resumed_s), *sent(resumed_s, 6, response=OK)]
     assert is_stall(6, [*writes, *sent(1, 6, READ)]) == warns
+
+
+def test_a_leader_from_after_the_heal_was_not_tried_during_the_fault() -> None:
+    assert not is_stall(4, sent(1, 4), leads("n1", 0.5), leads("n2", 4.2))
+
+
+def test_no_service_is_due_once_the_majority_is_lost() -> None:
+    assert not is_stall(6, sent(1, 6), *active(Pause("n2"), 2))
+
+
+def test_a_slow_disk_of_the_leader_can_be_declared() -> None:
+    disk = active(SlowDisk("n2", 300), FAULT_S, 8)
+    timeline = in_order(*(Started(0, node) for node in NODES), leads("n2", 0.5), *disk, ScenarioEnded(9))
+    evidence = Evidence(tuple(sent(1, 8)), {}, timeline)
+
+    (stall,) = service_resumes_during_faults(evidence)
+    assert "wait for a response during the fault" in stall.advice[0]
+    declared = replace(evidence, expected=(Expected(outage="any", fault=LEADER_DISK_HANG),))
+    assert not service_resumes_during_faults(declared)
+
+
+def test_a_fault_without_a_duration_has_no_stall() -> None:
+    assert not is_stall(6, sent(1, 6, response=OK), *active(Reset(links=links("n2->n3")), 3, 3))
