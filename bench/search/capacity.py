@@ -30,11 +30,11 @@ def most_clusters() -> int:
 def busy_share(meter: host.CpuMeter) -> float:
     """Return the share of the usable cores that was busy since the meter's last reading, where 1 means all.
 
-    A high load average counts as busy too, and so does a lack of memory. Both can give more than 1.
+    On busy cores, a high load average gives more than 1. So does a lack of memory.
     """
     load = meter.read()
     busy = load.busy
-    if busy > IDLE:  # The load average lags by a minute, so it says nothing once the cores are idle.
+    if busy > BUSY:  # Threads wake in bursts, so two clusters can cause a high load average and leave a quarter idle.
         busy = max(busy, load.per_core / MAX_LOAD_PER_CORE)
     return busy if psutil.virtual_memory().available > SPARE_BYTES else 2 * OVERLOADED
 

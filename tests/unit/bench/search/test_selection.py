@@ -14,7 +14,7 @@ from bench.core.capabilities import NOT_LIVE
 from bench.core.case import Case, Rounds
 from bench.core.verdict import Verdict
 from bench.scenarios.rounds import ROUNDS
-from bench.search.capacity import WINDOW_S, ClusterCount
+from bench.search.capacity import OVERLOADED, WINDOW_S, ClusterCount, busy_share
 from bench.search.cases import SearchSpace
 from bench.search.context import CaseEvent, SearchContext
 from bench.search.order import Order
@@ -23,6 +23,8 @@ from bench.search.seeds import ranges_of
 from bench.search.selection import FAULT_NAMES, faults_left_out, faults_of, select_rounds
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
+from faults.host import host
+from faults.host.portable import CpuLoad
 from tests.unit.bench.cases import rounds_of
 
 CONFIG = """
@@ -338,3 +340,12 @@ def test_every_round_runs_alone_if_it_is_named(monkeypatch: pytest.MonkeyPatch) 
         space = etcd.with_rounds(select_rounds([name], ROUNDS), named=[name])
         order = Order(space.rounds)(rounds_of(space.case_of(0)), 0, lambda: False, dict)
         assert [planned.name for planned in order] == [name]
+
+
+@pytest.mark.parametrize(("busy", "is_overloaded"), [(0.8, False), (1.0, True)])
+def test_a_high_load_average_counts_only_if_the_cores_are_busy(
+    busy: float, is_overloaded: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("bench.search.capacity.SPARE_BYTES", 0)
+    monkeypatch.setattr(host.CpuMeter, "read", lambda _: CpuLoad(busy, per_core=4))
+    assert (busy_share(host.CpuMeter()) > OVERLOADED) == is_overloaded
