@@ -158,19 +158,20 @@ def lost_forwarded_response(cluster: Cluster, context: RoundContext) -> None:
     This finds a follower that forwards a write a second time, although the first has taken effect.
     """
     load = context.load
-    for _ in range(2):
+    for overwritten in (1, 1, 4):  # Each overwrite prolongs the cut, and a follower without a leader forwards nothing.
         sides = context.divide()
         follower = sides.followers[0]
-        load.burst(follower, 8)  # No connection opens during a cut in one direction, so these must be open already.
-        cluster.wait(load.timeout_s / 2)
-        with cluster.network.cutting([Link(sides.leader, follower)]):
-            cut_s = cluster.now_s
-            keys = load.burst(follower, 8)
+        with load.slowed():  # The other requests would take the follower's open connections.
+            load.burst(follower, 8)  # No connection opens during a cut in one direction, so these must be open already.
             cluster.wait(load.timeout_s / 2)
-            is_open = any(op.completed_s > cluster.now_s for op in requests_to(cluster, [follower], cut_s))
-            context.observe("the follower has open requests during the cut", is_open)
-            load.overwrite(sides.leader, keys[:4])
-            cluster.network.reset(cuts.between(sides.leader, follower))
+            with cluster.network.cutting([Link(sides.leader, follower)]):
+                cut_s = cluster.now_s
+                keys = load.burst(follower, 8)
+                cluster.wait(load.timeout_s / 4)
+                is_open = any(op.completed_s > cluster.now_s for op in requests_to(cluster, [follower], cut_s))
+                context.observe("the follower has open requests during the cut", is_open)
+                load.overwrite(sides.leader, keys[:overwritten])
+                cluster.network.reset(cuts.between(sides.leader, follower))
         cluster.wait_for_writes(10)
         load.overwrite(sides.leader, keys)
 
