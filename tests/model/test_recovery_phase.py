@@ -1,6 +1,7 @@
 """What the recovery phase does about a cluster that does not simply come back."""
 
 import itertools
+from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -9,11 +10,12 @@ from bench.api import Cluster, DamagedFile, Verdict
 from bench.cluster.recovery.attempt import RecoveryAttempt, new_recovery
 from bench.cluster.recovery.phase import RecoveryPhase
 from bench.core.operations import Access
-from bench.core.timeline import FileDamaged, Logged, Probed, RecoveryFinished, StallOutcome, Started
+from bench.core.timeline import BareMajority, FileDamaged, Logged, Probed, RecoveryFinished, StallOutcome, Started
 from bench.report.terminal import explain
 from bench.runs.runner import Run
 from bench.workloads import WORKLOADS
-from tests.register import SHORT_TIMEOUTS, TERMS, Scenario, run_register, turn_on
+from tests.model.toy import ToyBackend
+from tests.register import SHORT_TIMEOUTS, TERMS, Scenario, run_register, turn_off, turn_on
 from tests.runs import run_test
 
 pytestmark = pytest.mark.usefixtures("toy")
@@ -97,6 +99,30 @@ def test_a_damaged_node_starts_after_the_others_have_committed_and_is_stopped_if
 # Requests
 
 
+def test_a_write_that_all_nodes_refuse_is_sent_again(tmp_path: Path) -> None:
+    def scenario(cluster: Cluster) -> None:
+        assert isinstance(cluster.backend, ToyBackend)
+        for node in cluster.nodes:
+            turn_on(cluster, node, "read_only")
+        cluster.backend.engine.after(0.5, lambda _: turn_off(cluster, "n1", "read_only"))
+
+    run = run_register(tmp_path, scenario, keys=KEYS + 'served_by = "leader"')
+
+    assert run.verdict is Verdict.VALID, explain(run.stored)
+    assert not any(run.stored.evidence().records(BareMajority))
+
+
+def test_a_quick_refusal_does_not_pass_for_the_read_of_an_unreported_leader(tmp_path: Path) -> None:
+    def scenario(cluster: Cluster) -> None:
+        cluster.restart("n3")
+        turn_on(cluster, "n1", "unreadable")
+        turn_on(cluster, "n3", "unreadable")
+
+    run = run_register(tmp_path, scenario, keys=SHORT_TIMEOUTS + 'served_by = "leader"')
+
+    assert {majority.nodes[0] for majority in run.stored.evidence().records(BareMajority)} == {"n2"}
+
+
 def test_a_probe_is_one_write(tmp_path: Path) -> None:
     def scenario(cluster: Cluster) -> None:
         RecoveryPhase(cluster.backend, cluster.injector).probe_majority()
@@ -116,7 +142,8 @@ def test_a_node_that_refuses_reads_is_not_asked_for_every_key(tmp_path: Path) ->
 
     history = run_register(tmp_path, scenario).stored.evidence().history
 
-    assert len({op.request for op in history if op.node == "n3" and op.request.access is not Access.WRITE}) < 30
+    reads = Counter(op.node for op in history if op.request.access is not Access.WRITE)
+    assert reads["n3"] < reads["n2"] / 2
 
 
 # A queue, whose reads remove data
@@ -161,6 +188,11 @@ def test_no_other_connection_can_hold_a_message_while_a_node_is_read(
         if earlier.node != later.node:
             assert any(earlier.completed_s <= at_s <= later.invoked_s for at_s in disconnected_s)
     assert sum(op.node == "n3" for op in reads) == 1
+
+
+def test_one_message_shows_that_a_follower_delivers(tmp_path: Path) -> None:
+    history = run_queue(lambda _: None, tmp_path).stored.evidence().history
+    assert sum(op.node == "n2" and op.request.function == "dequeue" and bool(op.value) for op in history) == 1
 
 
 def test_no_restart_follows_a_loss_of_data(tmp_path: Path) -> None:

@@ -8,7 +8,7 @@ import pytest
 from bench.api import Cluster, Verdict
 from bench.report.terminal import explain
 from tests.members import CONTROLS, SYSTEM, isolate_n3, run_members
-from tests.model.system import Bug
+from tests.model.system import Bug, System
 from tests.model.toy import modelled
 from tests.register import turn_on
 from tests.runs import run_round
@@ -35,6 +35,21 @@ def test_views_that_stay_split_are_an_outage(
     assert run.verdict is Verdict.OUTAGE, explain(run.stored)
     assert words in run.decisive.reason
     assert str(run.decisive.signature) == "split views after cut"
+
+
+@pytest.mark.usefixtures("toy")
+def test_a_leader_that_keeps_changing_is_an_outage_although_all_agree(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def scenario(cluster: Cluster) -> None:
+        isolate_n3(cluster)
+        nodes = cluster.nodes
+        monkeypatch.setattr(System, "view", lambda *_: (nodes[int(cluster.now_s + 0.01) % 3], nodes))
+
+    run = run_members(tmp_path, scenario, timeout_scale=0.05)
+
+    assert "kept no leader" in run.decisive.reason, explain(run.stored)
+    assert str(run.decisive.signature).startswith("split views")
 
 
 @pytest.mark.usefixtures("toy")

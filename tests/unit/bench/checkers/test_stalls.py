@@ -9,7 +9,7 @@ from bench.checkers.stalls import service_resumes_during_faults
 from bench.core.evidence import Evidence
 from bench.core.expected import LEADER_DISK_HANG, Expected
 from bench.core.operations import Operation, Outcome, Request, Response
-from bench.core.timeline import BenchStalled, Probed, Record, ScenarioEnded, Started, Status
+from bench.core.timeline import BenchStalled, Probed, Record, ScenarioEnded, ShardsFound, Started, Status
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.kinds import Cut, Delay, Pause, Reset, SlowDisk
 from tests.unit.bench.records import NODES, active, in_order, links
@@ -127,3 +127,13 @@ def test_a_slow_disk_of_the_leader_can_be_declared() -> None:
 
 def test_a_fault_without_a_duration_has_no_stall() -> None:
     assert not is_stall(6, sent(1, 6, response=OK), *active(Reset(links=links("n2->n3")), 3, 3))
+
+
+def test_a_request_after_the_heal_says_nothing_about_slow_links() -> None:
+    delay = active(Delay(links=links("n2->n3", "n3->n2"), latency_ms=300), FAULT_S)
+    assert not is_stall(8, [*sent(1, 2), *sent(8.5, 9)], *delay)
+
+
+def test_the_writes_of_one_shard_do_not_end_the_stall_of_another() -> None:
+    other = sent(5.5, 6, Put("other", "v"), OK)
+    assert is_stall(6, [*sent(1, 6), *other], ShardsFound(0, ("k", "other")))

@@ -8,16 +8,29 @@ import msgspec
 import pytest
 
 from bench.backends.simulated.backend import SimulatedCluster
+from bench.checkers.liveness import service_recovers
 from bench.cluster.recovery.attempt import RecoveryAttempt, StallError, new_recovery
 from bench.cluster.recovery.checklist import CheckState, RecoveryCheck, recovery_checks, recovery_checks_pass
 from bench.cluster.recovery.phase import RecoveryPhase
 from bench.core.case import NodeSettings, Plan, Settings
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
-from bench.core.timeline import BareMajority, Converged, DigestFailed, Record, RoundsPlanned, Stopped, select
+from bench.core.timeline import (
+    BareMajority,
+    Converged,
+    DigestFailed,
+    DumpReason,
+    Record,
+    ReplicasCompared,
+    RoundsPlanned,
+    StacksDumped,
+    Stopped,
+    select,
+)
 from bench.core.verdict import Verdict
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value.requests import Cas, Get
+from faults.kinds import JoinAtWrongAddress
 from tests.plans import plan
 
 REFUSED = Response(Outcome.FAILED, "bad checksum")
@@ -146,3 +159,46 @@ def test_a_stalled_cluster_is_not_killed_if_that_is_left_out(left_out: str) -> N
     with SimulatedCluster(Plan(nodes=("n1",), members=("n1",), settings=settings), left_out={left_out}) as cluster:
         assert not RecoveryPhase(cluster.backend, cluster.injector, workload).run()
         assert not list(select(cluster.timeline, Stopped))
+
+
+def test_the_reads_of_a_node_that_had_served_all_do_not_extend_the_deadline() -> None:
+    def unread(evidence: Evidence, nodes: Collection[str], since_s: float) -> list[Request]:
+        if set(nodes) == {"n1"} and since_s + 0.7 < evidence.end_s < since_s + 5:
+            return [Get(f"key-{evidence.end_s}")]
+        return [Get("never enough")] if set(nodes) == {"n3"} else []
+
+    workload = replace(WORKLOADS["keys"], unread=unread)
+    with SimulatedCluster(plan(3, seed=1)) as cluster:
+        cluster.wait_for_leader()
+        began = new_recovery(cluster.backend, workload)
+        with pytest.raises(StallError):
+            RecoveryAttempt(cluster.backend, workload, began, timeout_s=1).run()
+        assert cluster.now_s < began.at_s + 5
+
+
+@pytest.mark.parametrize(("nodes", "has_failed", "compares"), [(3, False, True), (3, True, False), (1, False, False)])
+def test_neither_a_failed_run_nor_a_single_node_has_its_copies_compared(
+    nodes: int, has_failed: bool, compares: bool
+) -> None:
+    with SimulatedCluster(plan(nodes, seed=1)) as cluster:
+        began = msgspec.structs.replace(new_recovery(cluster.backend, WORKLOADS["keys"]), is_short=has_failed)
+        RecoveryAttempt(cluster.backend, WORKLOADS["keys"], began).run()
+        assert any(select(cluster.timeline, ReplicasCompared)) == compares
+
+
+def test_a_member_with_a_wrong_address_is_added_again() -> None:
+    with SimulatedCluster(plan(3, seed=1)) as cluster:
+        cluster.wait_for_leader()
+        cluster.begin(JoinAtWrongAddress("follower", for_s=1))
+        cluster.wait(2)
+        RecoveryPhase(cluster.backend, cluster.injector).run()
+        assert service_recovers(cluster.backend.evidence()).verdict is Verdict.VALID
+
+
+def test_a_dump_of_stuck_threads_gets_a_healthy_one_to_compare_with(monkeypatch: pytest.MonkeyPatch) -> None:
+    dumps: list[DumpReason] = []
+    with SimulatedCluster(plan(3, seed=1)) as cluster:
+        monkeypatch.setattr(cluster.backend.stacks, "dump", dumps.append)
+        cluster.timeline.record(StacksDumped(cluster.now_s, "n1", DumpReason.OUTAGE))
+        cluster.recover()
+    assert dumps == [DumpReason.HEALTH]

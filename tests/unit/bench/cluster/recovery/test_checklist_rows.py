@@ -23,7 +23,7 @@ from bench.core.timeline import BareMajority, Record, RoundsPlanned, StallOutcom
 from bench.core.verdict import Verdict
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value.requests import Cas, Freshness, Get, Put
-from faults.kinds import Pause
+from faults.kinds import Cut, Pause
 from tests.unit.bench.records import NODES, active, in_order
 
 OK = Response(Outcome.OK)
@@ -233,3 +233,8 @@ def test_a_stall_that_is_an_outage_is_reported_once() -> None:
 )
 def test_a_recovery_claims_only_what_it_could_check(lacks: tuple[str, ...], claim: str) -> None:
     assert claim in service_recovers(recovery(lacks=lacks)).reason
+
+
+def test_lists_that_ignored_a_partition_are_not_claimed_to_agree() -> None:
+    evidence = recovery(*active(Cut(sources=("n3",)), 0.5, 9), polled(8, "n1"), polled(11, "n1"))
+    assert "served, and agreed on its leader" in service_recovers(evidence).reason

@@ -6,11 +6,14 @@ from dataclasses import replace
 
 import pytest
 
-from bench.backends.simulated.backend import SimulatedBackend, why_not_simulated
+from bench.backends.simulated.backend import SimulatedBackend, SimulatedCluster, why_not_simulated
 from bench.checkers.liveness import service_recovers
 from bench.cluster.cluster import Cluster
+from bench.cluster.recovery.attempt import RecoveryAttempt, new_recovery
 from bench.cluster.recovery.checklist import recovery_checks_pass
+from bench.cluster.recovery.convergence import Convergence
 from bench.cluster.recovery.phase import RecoveryPhase
+from bench.cluster.recovery.probes import Probes, lacks_leader, single_write
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Access
 from bench.core.status import NodeStatus, to_record
@@ -22,7 +25,7 @@ from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from tests.plans import plan
 
-Distortion = Callable[[NodeStatus, int], NodeStatus]
+Distortion = Callable[[NodeStatus, int], NodeStatus | None]
 """Returns the status that a node reports, given its true one and the number of writes since the distortion began."""
 
 
@@ -142,3 +145,68 @@ def test_a_cluster_that_converges_by_itself_gets_no_probe() -> None:
     cluster.wait_until_converged()
     assert end(cluster) == [Verdict.VALID, Verdict.VALID]
     assert not any(select(cluster.timeline, Probed))
+
+
+def test_the_bundled_node_gets_a_whole_deadline_to_converge_without_a_write() -> None:
+    cluster = distorted(commits_with_the_next_write)
+    cluster.backend.state.why_unsupported = why_not_simulated
+    due_s = cluster.now_s + cluster.plan.settings.deadline_s
+    end(cluster)
+    assert min(probe.at_s for probe in select(cluster.timeline, Probed)) >= due_s
+
+
+def nobody_leads(status: NodeStatus, _: int) -> NodeStatus:
+    return replace(status, role="Follower", leader=None)
+
+
+def an_evicted_node_still_leads(status: NodeStatus, writes: int) -> NodeStatus:
+    status = a_follower_is_evicted(status, writes)
+    return status if status.name in status.addresses else replace(status, role="Leader", leader=status.name, term=0)
+
+
+@pytest.mark.parametrize("distortion", [nobody_leads, an_evicted_node_still_leads])
+def test_an_acknowledged_probe_is_no_convergence_without_a_single_leader(distortion: Distortion) -> None:
+    cluster = distorted(distortion)
+    convergence = Convergence(cluster.backend, Probes(cluster.backend, WORKLOADS["keys"]))
+    assert not cluster.wait(10, until=convergence.is_reached)
+    assert convergence.probes.has_written
+
+
+def test_a_silent_member_is_named() -> None:
+    cluster = distorted(lambda status, _: None if status.name == "n3" else status)
+    end(cluster)
+    assert service_recovers(cluster.backend.evidence()).reason.endswith(": n3 did not respond")
+
+
+@pytest.mark.parametrize(("left_out", "is_lacking"), [(set(), True), ({"leader"}, False)])
+def test_only_a_system_that_reports_leaders_can_lack_one(left_out: set[str], is_lacking: bool) -> None:
+    with SimulatedCluster(plan(3, seed=1), left_out=left_out) as cluster:
+        cluster.kill(cluster.nodes)
+        assert lacks_leader(cluster.backend) == is_lacking
+
+
+@pytest.mark.parametrize(("is_down", "functions"), [(False, ["get", "put"]), (True, ["get"])])
+def test_a_probe_with_a_users_generator_ends_at_its_first_write_or_failure(is_down: bool, functions: list[str]) -> None:
+    def generator(client: int, _: random.Random) -> OpGenerator:
+        while True:
+            yield Get("x")
+            yield Put("x", str(client))
+
+    workload = replace(WORKLOADS["keys"], generator=generator, write=None)
+    with SimulatedCluster(plan(1, seed=1)) as cluster:
+        cluster.wait_for_leader()
+        if is_down:
+            cluster.kill("n1")
+        cluster.start_clients([single_write(cluster.backend, workload)])
+        cluster.wait(20)
+        assert [op.request.function for op in cluster.history] == functions
+
+
+def test_a_system_gets_no_request_that_its_config_lacks() -> None:
+    with SimulatedCluster(plan(3, seed=1), left_out={"get"}) as cluster:
+        cluster.put("x", "1")
+        backend = cluster.backend
+        keys = WORKLOADS["keys"]
+        RecoveryPhase(backend, cluster.injector, keys).probe_majority()
+        RecoveryAttempt(backend, keys, new_recovery(backend, keys)).read_best_effort()
+        assert len(list(cluster.history)) == 1

@@ -8,6 +8,7 @@ from bench.backends.simulated.backend import SimulatedCluster
 from bench.cluster.recovery.service_probes import ServiceProbes
 from bench.core.operations import Outcome, Request, Response
 from bench.core.timeline import Probed, RecoveryBegan, RecoveryFinished, ShardsFound, select
+from bench.core.workload import Rate
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from tests.plans import plan
@@ -23,7 +24,9 @@ CLIENT = 1000
 def simulated() -> Iterator[SimulatedCluster]:
     with SimulatedCluster(plan(3, seed=1)) as cluster:
         cluster.wait_for_leader()
-        probes = ServiceProbes(cluster.backend, WORKLOADS["keys"], [], [], system_timeout_scale=1)
+        probes = ServiceProbes(
+            cluster.backend, WORKLOADS["keys"], cluster.background_clients, [], system_timeout_scale=1
+        )
         with cluster.backend.repeating(probes.poll_s, probes.poll):
             yield cluster
 
@@ -54,6 +57,12 @@ def test_a_test_may_keep_writing_to_a_node_that_it_has_killed(simulated: Simulat
     simulated.kill("n3")
     send(simulated, WRITE, times=6)
     assert not probed(simulated)
+
+
+def test_a_slow_background_writer_needs_no_repetition(simulated: SimulatedCluster) -> None:
+    simulated.start_clients(clients=1, rate=Rate(5), readers=False)
+    simulated.wait_for_writes(1)
+    assert probed(simulated)
 
 
 def test_nothing_is_probed_without_a_majority(simulated: SimulatedCluster) -> None:
