@@ -34,6 +34,8 @@ class JoinManager:
         """The nodes that have lost their data, and are added again before their next start."""
         self._evicted: set[str] = set()
         """The members that the leader's last status omits, although no request has removed them."""
+        self._listed_by: dict[str, set[str]] = {}
+        """The last members of each node that claims to lead."""
 
     def _may_have_to_join(self, node: str) -> bool:
         return node in self._unconfirmed or self._state.membership().was_asked_to_leave(node, self._state.now_s)
@@ -41,8 +43,13 @@ class JoinManager:
     def record_evictions(self, status: NodeStatus) -> None:
         """If `status` is a leader's, record the members that it has dropped without a leave request, or re-added."""
         state = self._state
+        if status.role != "Leader" and status.name in self._listed_by:
+            self._listed_by.clear()  # The list of the remaining leader counts again.
         if status.role == "Leader" and state.lifecycle.has_been_ready and not state.is_forming:
-            listed = (status.name, *status.members)
+            listed = {status.name, *status.members}
+            if listed == self._listed_by.get(status.name):  # Two leaders would undo each other's records at every poll.
+                return
+            self._listed_by[status.name] = listed
             missing = (node for node in state.with_clients(state.plan.members) if node not in listed)
             previous = self._evicted
             self._evicted = {node for node in missing if node in previous or not self._may_have_to_join(node)}

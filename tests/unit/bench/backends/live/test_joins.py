@@ -31,3 +31,18 @@ def test_a_request_to_remove_an_evicted_member_is_not_its_return() -> None:
     joins.record_evictions(without_n2)
     assert backend.membership().was_asked_to_leave("n2", backend.now_s)
     assert [(eviction.node, eviction.is_back) for eviction in select(backend.timeline, Evicted)] == [("n2", False)]
+
+
+def test_two_leaders_that_omit_each_other_are_recorded_once() -> None:
+    backend = SimulatedBackend(plan(2))
+    backend.state.plan = plan(2, system="etcd")
+    joins = JoinManager(backend.state, joins_before_start=False)
+    n1, n2 = (NodeStatus(node, "Leader", addresses={node: node}) for node in ("n1", "n2"))
+    for status in [n1, n2] * 5:
+        joins.record_evictions(status)
+    assert len(list(select(backend.timeline, Evicted))) == 3
+
+    joins.record_evictions(NodeStatus("n2", "Follower"))
+    joins.record_evictions(n1)
+    is_listed = {eviction.node: eviction.is_back for eviction in select(backend.timeline, Evicted)}
+    assert is_listed == {"n1": True, "n2": False}
