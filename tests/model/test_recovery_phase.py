@@ -1,4 +1,4 @@
-"""What the recovery phase does about a cluster that does not simply come back."""
+"""The recovery phase on a cluster with stuck, damaged or refusing nodes."""
 
 import itertools
 from collections import Counter

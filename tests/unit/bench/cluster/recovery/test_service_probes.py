@@ -1,4 +1,4 @@
-"""Which of a test's requests make the bench probe the nodes. The cluster is healthy, and the requests are made up."""
+"""The requests of a test that cause probes. The cluster is healthy, and the requests are made up."""
 
 from collections.abc import Iterator
 
