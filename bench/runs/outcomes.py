@@ -53,13 +53,13 @@ class Phase(StrEnum):
     STOP = "the stop of the cluster"
 
 
-def classify(error: BaseException, phase: Phase, cluster: Cluster, manifest: Manifest) -> CheckResult:
+def classify(raised: BaseException, phase: Phase, cluster: Cluster, manifest: Manifest) -> CheckResult:
     """Convert an exception raised during `phase` of a run to a check result, which is never VALID.
 
     A violated invariant is INVALID. A failed assertion of the user is FAILED, and so is a timeout or a crash
     during a wait of the user's test. A capability that the test lacks is SKIPPED. Everything else is ERROR.
     """
-    error = without_pytest(error)
+    error = without_pytest(raised)
     is_test = phase is Phase.TEST
     match error:
         case KeyboardInterrupt():
@@ -82,6 +82,9 @@ def classify(error: BaseException, phase: Phase, cluster: Cluster, manifest: Man
             return CheckResult(OUTCOME, Verdict.SKIPPED, str(error))
         case AssertionError() if phase in (Phase.TEST, Phase.RECOVERY) and is_raised_by_user(error):
             return _failed(cluster, error)
+        case AssertionError() if not isinstance(raised, AssertionError):  # Pytest-timeout has interrupted the bench.
+            reason = f"{line_of(error)} {phase} did not finish: {error}".strip()
+            return replace(_failed(cluster, error), verdict=Verdict.ERROR, reason=reason, rule=CRASHED)
         case FailedRequestError() if is_test and manifest.kind is RunKind.TEST:  # The test expected a response.
             return _failed(cluster, error)
         case DidNotStartError() if any(select(cluster.timeline, PortTaken)):  # That is not the system's fault.

@@ -6,6 +6,7 @@ import errno
 import unittest
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -128,6 +129,16 @@ def test_an_assertion_of_the_bench_is_an_error_with_its_whole_traceback(tmp_path
     assert outcome.verdict is Verdict.ERROR
     assert outcome.reason.startswith("an assertion of the bench failed: test_outcomes.py")
     assert any("bench/backends/simulated/node.py" in line for line in outcome.details)
+
+
+def test_pytest_timeout_inside_the_bench_is_no_bug_of_the_bench(tmp_path: Path) -> None:
+    time_out = partial(pytest.fail, "Timeout (>1.0s) from pytest-timeout.")  # Like its handler, this has no user frame.
+
+    outcome = run(lambda cluster: cluster.wait(1, until=time_out), tmp_path).decisive
+
+    assert outcome.verdict is Verdict.ERROR
+    assert outcome.reason.startswith("test_outcomes.py:")
+    assert outcome.reason.endswith(" the test did not finish: Timeout (>1.0s) from pytest-timeout.")
 
 
 def test_an_assertion_of_a_library_that_the_test_calls_is_failed(tmp_path: Path) -> None:
