@@ -184,6 +184,8 @@ def transact(http: HttpClient, steps: list[tuple[str, str, int]]) -> object:
 
 
 def status(http: HttpClient, fields: Fields) -> dict[str, object]:
+    if "https://" in fields["members"]:
+        raise RejectedError("this client needs plain HTTP on the peers' port; turn off TLS between the peers")
     members = send_to(fields["peer"], "/members")
     # A removed member runs on for a second, and a status request makes etcd 3.4 panic then.
     if not any(is_node(member, fields) for member in members):

@@ -74,7 +74,13 @@ def test_etcd_finds_a_member_whose_peer_url_says_localhost(monkeypatch: pytest.M
     responses = {"/members": members, "/v3/maintenance/status": {"leader": "2", "header": {"member_id": "1"}}}
     functions = ClientFile(SHIPPED["etcd"] / "client.py").functions
     monkeypatch.setitem(functions["status"].__globals__, "send", lambda http, path, *_: responses[path])
-    fields = {"node": "n1", "peer": "127.0.0.1:1"}
+    fields = {"node": "n1", "peer": "127.0.0.1:1", "members": "n1=http://localhost:1,n2=http://localhost:2"}
 
     assert functions["status"](None, fields)["leader"] == [["http://localhost:2"]]
     assert functions["member_id"](fields, {"node": "n2", "peer": "127.0.0.1:2"}) == 2
+
+
+def test_etcd_says_that_it_has_no_status_with_tls_between_peers() -> None:
+    status = ClientFile(SHIPPED["etcd"] / "client.py").functions["status"]
+    with pytest.raises(Exception, match="turn off TLS between the peers"):
+        status(None, {"node": "n1", "peer": "127.0.0.1:1", "members": "n1=https://127.0.0.1:1"})
