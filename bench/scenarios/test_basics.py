@@ -47,22 +47,25 @@ def test_split_brain(cluster: Cluster) -> None:
     """The majority serves while the leader is cut off, and no write that either side acknowledges is lost."""
     with cluster.run_clients(rate=RATE):
         cluster.wait_for_writes(MANY)
-        old = leader_or_first(cluster)
+        old = leader_or_first(cluster, key="x")
         majority = cluster.others(old)
         with cluster.network.isolated(old):
-            wait_for_successor(cluster, old)
+            if cluster.supports("single_writes") and not cluster.supports("one_leader"):
+                # With shards, the clients may send the old leader none of its own keys before it steps down.
+                cluster.send(old, cluster.new_write("x", "minority"))
+            wait_for_successor(cluster, old, key="x")
             # The first clients stay with the old leader for as long as it serves them.
             with cluster.run_clients(nodes=majority, rate=RATE):
                 cluster.wait_for_writes(MANY, on=majority)
 
 
-def leader_or_first(cluster: Cluster) -> str:
-    return cluster.wait_for_leader() if cluster.supports("leader") else cluster.nodes[0]
+def leader_or_first(cluster: Cluster, key: str = "") -> str:
+    return cluster.wait_for_leader(key=key) if cluster.supports("leader") else cluster.nodes[0]
 
 
-def wait_for_successor(cluster: Cluster, old: str) -> None:
+def wait_for_successor(cluster: Cluster, old: str, key: str = "") -> None:
     if cluster.supports("leader"):
-        cluster.wait_for_leader(other_than=old)
+        cluster.wait_for_leader(other_than=old, key=key)
 
 
 def write_on_leader(cluster: Cluster, prefix: str, among: Sequence[str] | None = None) -> str:
