@@ -4,7 +4,7 @@ from collections.abc import Collection
 from typing import NamedTuple
 
 from bench.core.verdict import Verdict
-from tests.acceptance.symptoms import REFUSED_LOGINS, STUCK_FOLLOWER, Symptom
+from tests.acceptance.symptoms import LOST_LOG_HEADER, REFUSED_LOGINS, STUCK_FOLLOWER, Symptom
 
 VALID = (Verdict.VALID,)
 INVALID = (Verdict.INVALID,)
@@ -76,7 +76,12 @@ EXPECTATIONS = {
     "valkey_cluster": ASYNCHRONOUS,
     "valkey_sentinel": ASYNCHRONOUS,
     "vault": STUCK_PIPELINE,
-    "zookeeper": PASSES,
+    "zookeeper": Expectation(
+        failed_fsync=VALID + OUTAGE,
+        summary="rarely, a member [does not rejoin](../../findings/zookeeper_disk_error/README.md) "
+        "after a failed fsync",
+        known_outage=LOST_LOG_HEADER,
+    ),
 }
 UNTESTED = {"konsul-go"}
 """The systems of which no package exists."""

@@ -42,6 +42,7 @@ STUCK_FOLLOWER = outage(
     r"no recovery .*(full_disk|failed_fsync).*: n\d did not (catch up|complete a majority)", "pipelining replication"
 )
 REFUSED_LOGINS = outage("no recovery after full_disk.*ACCESS_REFUSED")
+LOST_LOG_HEADER = outage(r"no recovery after failed_fsync.*: n\d did not respond", "invalid magic number 0 ")
 
 SYMPTOMS = {
     "consul_old_snapshot": [crash("panic: log not found")],
