@@ -77,7 +77,7 @@ SYMPTOMS = {
     "vault_unseal": [STALE_READ, DIVERGED],
     "zookeeper_2003": [LOST_WRITE],
     "zookeeper_2332": [crash("java.io.EOFException")],
-    "zookeeper_4646": [LOST_WRITE],
+    "zookeeper_4646": [Symptom(Verdict.INVALID, "served_value_survives")],
     "zookeeper_4925": [LOST_WRITE, DIVERGED],
     "zookeeper_autopurge": [LOST_WRITE, DIVERGED, crash("Committed proposal cached out of order")],
 }
