@@ -63,6 +63,8 @@ def start_in_partition(cluster: Cluster, context: RoundContext) -> None:
     cluster.start(cluster.nodes, wait=False)
     wait_for_first_contact(cluster)
     context.observe("the new nodes run in the partition", all(map(cluster.is_running, cluster.nodes)))
+    if cluster.history.writes:  # A new cluster has only slow readers, which pause for seconds after each refusal.
+        context.load.read_on(minority)
     if cluster.supports("drops_peers"):
         context.wait_until_given_up(minority)
 
