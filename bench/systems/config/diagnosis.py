@@ -189,7 +189,8 @@ def _speaks_tls(address: Address) -> bool:
 def _why_http_fails(address: Address, error: OSError | None = None) -> str | None:
     if isinstance(error, TimeoutError) or not _speaks_tls(address):
         return None
-    return "speaks TLS, but the bench sends plain HTTP; add a [tls] table, and write https:// in whole URLs"
+    advice = "add a [tls] table and write https:// in whole URLs, or turn off TLS on that port"
+    return f"speaks TLS, but the bench sends plain HTTP; {advice}"
 
 
 def _why_https_fails(address: Address, tls: Tls, error: OSError) -> str | None:
