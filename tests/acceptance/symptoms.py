@@ -54,8 +54,11 @@ SYMPTOMS = {
     "etcd_22340": [crash("slice bounds out of range")],
     "etcd_old_database": [LOST_WRITE, DIVERGED],
     "galera_remerge": [LOST_WRITE, STALE_READ, crash("Reversing history")],
-    "hashicorp_612": [STUCK_FOLLOWER],
-    "nats_7564": [LOST_MESSAGE],
+    "hashicorp_612": [
+        outage(r"no writes .*full_disk.*last seen as Leader[^;]*; \d+ x \w+: ReadTimeout", "pipelining replication"),
+        STUCK_FOLLOWER,
+    ],
+    "nats_7564": [LOST_WRITE],
     "nomad_snapshot_folder": [crash("panic: log not found")],
     "patroni_1411": [LOST_WRITE],
     "pysyncobj_compaction": [LOST_WRITE],
