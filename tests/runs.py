@@ -51,11 +51,13 @@ def marker_of(test: Callable[..., None]) -> dict[str, Any]:
     return next((mark.kwargs for mark in getattr(test, "pytestmark", ()) if mark.name == "cluster"), {})
 
 
-def run_round(name: str, runs: Path, *, backend: str = "live", system: str = "konsul") -> Run:
+def run_round(
+    name: str, runs: Path, *, backend: str = "live", system: str = "konsul", profile: str = "low-latency"
+) -> Run:
     """Run a case with one built-in round, and with further seeds while the round does not complete."""
     definition = SystemSpec.parse(system).definition
     nodes = len(definition.roles) or max(3, ROUNDS[name].minimum, definition.nodes)
-    settings = definition.effective_settings(ROUND_SETTINGS, profile="low-latency")
+    settings = definition.effective_settings(ROUND_SETTINGS, profile=profile)
     for seed in range(ROUND_ATTEMPTS):
         body = Rounds(nodes=nodes, rounds=(PlannedRound(name, seed),))
         case = Case(system=system, seed=seed, settings=settings, workload=default_workload(definition).name, body=body)

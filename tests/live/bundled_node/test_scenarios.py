@@ -54,4 +54,6 @@ def test_an_extended_scenario_passes(scenario: Callable[[Cluster], None], tmp_pa
 
 @pytest.mark.parametrize("name", long_except(["power_loss"], sorted(VARIANTS.values())))
 def test_a_round_passes(name: str, tmp_path: Path) -> None:
-    assert_valid_also_when_checked_again(run_round(name, tmp_path))
+    # In figure_8, a leader is cut off as it wins. A short lease would end between two polls of its status.
+    profile = "default" if name == "figure_8" else "low-latency"
+    assert_valid_also_when_checked_again(run_round(name, tmp_path, profile=profile))
