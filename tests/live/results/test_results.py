@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import json
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 from click.testing import CliRunner, Result
 
-from bench.backends.live.waiting import wait_until
 from bench.cluster.cluster import Cluster
 from bench.commands.main import cli
 from bench.core.case import Case, PlannedRound, Rounds
@@ -103,15 +101,8 @@ def test_no_disk_fault_hides_a_crash(scenario: Scenario, reason: str, event: str
 
 
 def test_a_node_that_crashes_during_a_case_is_restarted_at_once(tmp_path: Path) -> None:
-    def crash_n2() -> None:
-        data = wait_until(lambda: next(tmp_path.glob("runs/*/*/nodes/n2/data"), None), "the start")
-        wait_until(lambda: any("bench-ready" not in file.name for file in data.iterdir()), "a client's write")
-        data.with_name("segfaults").touch()
-
-    case = case_of(describe(tmp_path, keys=""), Clients(at_s=0, for_s=2, number=3), length_s=3)
-    with ThreadPoolExecutor(1) as thread:
-        thread.submit(crash_n2)
-        run = run_case(case, runs=tmp_path / "runs", backend="live")
+    case = case_of(describe(tmp_path, "n2_segfaults_once", keys=""), Clients(at_s=0, for_s=2, number=3), length_s=3)
+    run = run_case(case, runs=tmp_path / "runs", backend="live")
     assert run.verdict == Verdict.CRASH, explain(run.stored)
     assert result_of(run, "outcome").verdict == Verdict.VALID
     evidence = run.stored.evidence()

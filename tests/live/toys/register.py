@@ -22,6 +22,7 @@ from pathlib import Path
 MODES = {
     "dead": "exits at every start",
     "segfaults": "prints a sanitizer's report and dies of SIGSEGV at a client's write, until its next start",
+    "n2_segfaults_once": "n2 dies of SIGSEGV at its first write after the bench's readiness probe",
     "panics": "logs a panic at each write of a client, and keeps running",
     "segfaults_if_full": "dies of SIGSEGV if it cannot save",
     "hoards": "acknowledges writes that no peer has",
@@ -99,6 +100,9 @@ def put(key: str, value: str) -> tuple[int, str]:
         print("panic: index out of range", flush=True)
     if has("segfaults"):
         print("==1==ERROR: AddressSanitizer: heap-use-after-free", flush=True)
+        os.kill(os.getpid(), signal.SIGSEGV)
+    if has("n2_segfaults_once") and os.environ["NODE"] == "n2" and key != "bench-ready" and not has("crashed"):
+        Path(data).with_name("crashed").touch()
         os.kill(os.getpid(), signal.SIGSEGV)
     count, _, _ = share(key, (0, "", ""))
     share(key, (count + 1, f"{peer} {time.monotonic_ns()}", value))
