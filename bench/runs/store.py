@@ -23,6 +23,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import fcntl
+import glob
 import itertools
 import os
 import re
@@ -438,6 +439,12 @@ class Listing(NamedTuple):
     unreadable: tuple[UserError, ...]
 
 
+def _run_folders(runs: Path) -> list[Path]:
+    # Other benches remove folders meanwhile, at which Path.glob raises FileNotFoundError in Python 3.11.
+    manifests = glob.glob(f"*/*/{MANIFEST}", root_dir=runs, include_hidden=True)  # noqa: PTH207
+    return [(runs / manifest).parent for manifest in manifests]
+
+
 def runs_in(folder: Path) -> Listing:
     """Return the runs under `folder`, newest first, and an error for each unreadable one.
 
@@ -445,11 +452,11 @@ def runs_in(folder: Path) -> Listing:
     """
     runs: list[StoredRun] = []
     unreadable: list[UserError] = []
-    for manifest in folder.glob(f"*/*/{MANIFEST}"):
-        if manifest.parent.is_symlink() or manifest.parent.parent.is_symlink():
+    for path in _run_folders(folder):
+        if path.is_symlink() or path.parent.is_symlink():
             continue
         try:
-            runs.append(read(manifest.parent))
+            runs.append(read(path))
         except UserError as error:
             unreadable.append(error)
     runs.sort(key=lambda run: run.manifest.began, reverse=True)
@@ -465,7 +472,7 @@ def find(folder: Path, name: str) -> StoredRun:
             return run
         case [] if os.path.isdir(name):  # noqa: PTH112  Path.is_dir raises for a name that is too long.
             return read(Path(name))
-        case [] if unlisted := [file.parent for file in folder.glob(f"*/*/{MANIFEST}") if file.parent.name == name]:
+        case [] if unlisted := [path for path in _run_folders(folder) if path.name == name]:
             return read(unlisted[0])  # This raises the reason why it is not listed.
         case []:
             hint = f"`{PROGRAM} runs` lists the runs; pytest stores a passed test's run only with --cluster-runs"

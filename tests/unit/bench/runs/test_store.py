@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import os
 import threading
 from collections.abc import Callable
 from pathlib import Path
@@ -339,6 +340,22 @@ def test_listing_is_newest_first_and_reports_unreadable_runs(tmp_path: Path) -> 
     assert [run.folder for run in listing.runs] == [folders[2], folders[0]]
     assert [str(folders[1]) in str(error) for error in listing.unreadable] == [True]
     assert store.runs_in(tmp_path / "nothing here") == ((), ())
+
+
+def test_listing_survives_a_folder_that_another_bench_removes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    run = finished_run(tmp_path)
+    (passed := tmp_path / "test_that_passed").mkdir()
+    scandir = os.scandir
+
+    def remove_and_scan(folder: str) -> object:
+        if Path(folder) == passed:
+            passed.rmdir()
+        return scandir(folder)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "scandir", remove_and_scan)
+        assert store.find(tmp_path, "last").folder == run
+    assert not passed.exists()
 
 
 # Pruning
