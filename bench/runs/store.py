@@ -23,7 +23,6 @@ from __future__ import annotations
 import contextlib
 import errno
 import fcntl
-import glob
 import itertools
 import os
 import re
@@ -439,10 +438,10 @@ class Listing(NamedTuple):
     unreadable: tuple[UserError, ...]
 
 
-def _run_folders(runs: Path) -> list[Path]:
-    # Other benches remove folders meanwhile, at which Path.glob raises FileNotFoundError in Python 3.11.
-    manifests = glob.glob(f"*/*/{MANIFEST}", root_dir=runs, include_hidden=True)  # noqa: PTH207
-    return [(runs / manifest).parent for manifest in manifests]
+def _run_folders(runs: Path) -> Iterator[Path]:
+    for parent in runs.glob("*"):
+        with contextlib.suppress(FileNotFoundError):  # Another bench has just removed it.
+            yield from (manifest.parent for manifest in parent.glob(f"*/{MANIFEST}"))
 
 
 def runs_in(folder: Path) -> Listing:

@@ -343,6 +343,7 @@ def test_listing_is_newest_first_and_reports_unreadable_runs(tmp_path: Path) -> 
 
 
 def test_listing_survives_a_folder_that_another_bench_removes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """In Python 3.11, Path.glob raises if a folder vanishes just before it is scanned."""
     run = finished_run(tmp_path)
     (passed := tmp_path / "test_that_passed").mkdir()
     scandir = os.scandir
@@ -355,7 +356,6 @@ def test_listing_survives_a_folder_that_another_bench_removes(tmp_path: Path, mo
     with monkeypatch.context() as patch:
         patch.setattr(os, "scandir", remove_and_scan)
         assert store.find(tmp_path, "last").folder == run
-    assert not passed.exists()
 
 
 # Pruning
