@@ -173,8 +173,7 @@ def test_failed_detach_reports_error_and_leaves_no_run(terminal: Terminal) -> No
 def test_closed_output_stops_cluster_gracefully(terminal: Terminal) -> None:
     with up_in_new_interpreter(terminal, 1) as bench:
         assert bench.stdout is not None
-        bench.stdout.readline()
-        bench.stdout.close()
+        bench.stdout.close()  # Before the first line: `up` notices only when it writes, and it soon falls silent.
         bench.wait(timeout=60)
     assert terminal.stored_run().state is RunState.ENDED
     assert not terminal.control_file().exists()
