@@ -144,7 +144,8 @@ def test_disk_can_be_slow_or_fail_or_kill_during_fsync(up: Terminal) -> None:
 
     for command in (["disk", victim, "fail"], ["kill", victim, "--during-fsync"]):
         assert up.run(*command).returncode == 0
-        assert row()["faults"]
+        armed = row()
+        assert armed["faults"] or armed["state"] == "down"  # A node that is catching up syncs at once.
         wait_until(stopped, f"{victim} has stopped")
         assert row()["faults"] == []
         assert up.run("restart", victim).returncode == 0
