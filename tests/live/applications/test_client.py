@@ -105,7 +105,7 @@ def test_its_links_cover_every_port_for_clients(tmp_path: Path) -> None:
             assert not responds(main)
             assert not responds(admin)
         with cluster.network.cutting([Link(CLIENT, "n1")], port="admin"):
-            assert responds(main)
+            cluster.wait_until(lambda: responds(main), "the first port responds")
             assert not responds(admin)
         with pytest.raises(UserError, match="did you mean admin"):
             cluster.client_address("n1", "amdin")

@@ -365,7 +365,7 @@ def test_dead_toxiproxy_is_restarted_and_reported_without_a_link_change(cluster:
 
 
 def test_a_leader_keeps_its_links_until_it_has_handed_over(tmp_path: Path, toxiproxy: Path) -> None:
-    with unopened(plan(3, profile="low-latency"), tmp_path, toxiproxy) as cluster, cluster:
+    with unopened(plan(3, profile="high-latency"), tmp_path, toxiproxy) as cluster, cluster:
         with cluster.network.delayed(peer_links(cluster.nodes), 30):
             cluster.wait_until_converged()
             cluster.shutdown(cluster.wait_for_leader())
