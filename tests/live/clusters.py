@@ -7,9 +7,10 @@ import itertools
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from types import SimpleNamespace
+from typing import Any
 
 import psutil
 import pytest
@@ -72,6 +73,15 @@ def has_exited(pid: int) -> bool:
         return psutil.Process(pid).status() == psutil.STATUS_ZOMBIE
     except psutil.NoSuchProcess:
         return True
+
+
+def descendants(attribute: str) -> dict[psutil.Process, Any]:
+    """Return psutil's `attribute` for each descendant of this process, or None where it may not be read."""
+    found = {}
+    for child in psutil.Process().children(recursive=True):
+        with suppress(psutil.NoSuchProcess):  # The helpers of an earlier test's browser exit at any time.
+            found[child] = child.as_dict([attribute])[attribute]
+    return found
 
 
 def find_by_env(variable: str, value: str) -> list[psutil.Process]:

@@ -13,7 +13,6 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from threading import Thread
 
-import psutil
 import pytest
 import requests
 
@@ -32,7 +31,7 @@ from bench.backends.live.waiting import wait_until
 from faults.errors import UserError
 from faults.links import CLIENT, Address, Link
 from tests.docs import ROOT
-from tests.live.clusters import unopened
+from tests.live.clusters import descendants, unopened
 from tests.plans import plan
 
 ALERTS = FILES / "konsul-alerts.yml"
@@ -219,9 +218,7 @@ def test_a_misspelt_alert_is_refused(cluster: LiveCluster) -> None:
 
 @pytest.mark.parametrize("cluster", [plan(1)], indirect=True, ids=["one node"])
 def test_prometheus_exit_is_reported_and_the_cluster_keeps_running(cluster: LiveCluster) -> None:
-    (process,) = (
-        child for child in psutil.Process().children(recursive=True) if child.name() == find_prometheus().name
-    )
+    (process,) = (child for child, name in descendants("name").items() if name == find_prometheus().name)
     process.kill()
     cluster.wait_until(lambda: cluster.backend.warnings, "the bench has noticed")
     assert "monitoring stopped: Prometheus exited" in cluster.backend.warnings[-1]

@@ -41,7 +41,7 @@ from faults.processes import proc, syscall_probe
 from faults.processes.managed import launch
 from faults.syscalls.interceptor import SyscallInterceptor
 from tests.integration.node_checks import leadership_transfer_is_prompt
-from tests.live.clusters import unopened
+from tests.live.clusters import descendants, unopened
 from tests.plans import plan
 
 
@@ -345,7 +345,7 @@ def test_leftover_clients_and_faults_end_with_the_cluster(tmp_path: Path, toxipr
 
 
 def last_toxiproxy() -> psutil.Process:
-    servers = [child for child in psutil.Process().children(recursive=True) if "toxiproxy" in child.name()]
+    servers = [child for child, name in descendants("name").items() if "toxiproxy" in name]
     return max(servers, key=psutil.Process.create_time)
 
 

@@ -29,7 +29,7 @@ from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.requests import Freshness, Get
 from faults.kinds import Kill, Pause
 from faults.links import CLIENT, UP, Address, Link
-from tests.live.clusters import leadership_of, under_one_leader, unopened
+from tests.live.clusters import descendants, leadership_of, under_one_leader, unopened
 from tests.plans import plan
 
 
@@ -78,8 +78,8 @@ def test_each_node_has_its_own_process_and_files(cluster: LiveCluster) -> None:
 
 
 def test_everything_listens_only_on_loopback(cluster: LiveCluster) -> None:
-    children = psutil.Process().children(recursive=True)
-    listening = [c for p in children for c in p.net_connections("inet") if c.status == psutil.CONN_LISTEN]
+    connections = [c for of_child in descendants("net_connections").values() for c in of_child or ()]
+    listening = [c for c in connections if c.status == psutil.CONN_LISTEN]
     assert listening
     assert [c for c in listening if not ipaddress.ip_address(c.laddr.ip).is_loopback] == []
 

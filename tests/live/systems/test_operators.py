@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
-import psutil
 import pytest
 
 from bench.cluster.cluster import Cluster
@@ -18,6 +17,7 @@ from bench.scenarios.rounds import ROUNDS
 from bench.search.cases import SearchSpace
 from bench.systems.spec import SystemSpec
 from faults.kinds import Damage, DamagedFile
+from tests.live.clusters import descendants
 from tests.runs import run_test
 
 SEALED = """
@@ -52,8 +52,7 @@ def run(
 @pytest.mark.usefixtures("toxiproxy")
 def test_a_node_is_unsealed_after_each_start_and_its_helper_outlives_it(tmp_path: Path) -> None:
     def helpers() -> list[int]:
-        children = [child.as_dict(["pid", "cmdline"]) for child in psutil.Process().children(recursive=True)]
-        return [child["pid"] for child in children if str(tmp_path) in " ".join(child["cmdline"] or ())]
+        return [child.pid for child, words in descendants("cmdline").items() if str(tmp_path) in " ".join(words or ())]
 
     def scenario(cluster: Cluster) -> None:
         before = helpers()
