@@ -4,7 +4,7 @@ from collections.abc import Collection
 from typing import NamedTuple
 
 from bench.core.verdict import Verdict
-from tests.acceptance.symptoms import LOST_LOG_HEADER, REFUSED_LOGINS, STUCK_FOLLOWER, Symptom
+from tests.acceptance.symptoms import LOST_LOG_HEADER, REFUSED_LOGINS, STUCK_FOLLOWER, UNAPPLIED_WRITE, Symptom
 
 VALID = (Verdict.VALID,)
 INVALID = (Verdict.INVALID,)
@@ -23,8 +23,8 @@ class Expectation(NamedTuple):
     failed_fsync: Collection[Verdict] = VALID
     summary: str = "passes"
     """The system's entry in the table of docs/guides/your-database.md, with the reason for any verdict but VALID."""
-    known_outage: Symptom | None = None
-    """The only OUTAGE that the scenarios may have."""
+    known_bug: Symptom | None = None
+    """The only failure that the scenarios may have, on the node whose disk failed. An expected OUTAGE needs one."""
 
 
 PASSES = Expectation()
@@ -39,7 +39,7 @@ STUCK_PIPELINE = Expectation(
     failed_fsync=VALID + OUTAGE,
     summary="after a follower's disk error, the leader "
     "[may stop replicating](../../findings/hashicorp_612/README.md) to it",
-    known_outage=STUCK_FOLLOWER,
+    known_bug=STUCK_FOLLOWER,
 )
 EXPECTATIONS = {
     "consul": PASSES,
@@ -49,7 +49,12 @@ EXPECTATIONS = {
         summary="passes; a power loss is skipped (asynchronous I/O), and a full disk may hit nothing (preallocation)",
     ),
     "etcd": PASSES,
-    "galera": Expectation(summary="passes; after a full disk, a node needs a restart"),
+    "galera": Expectation(
+        full_disk=VALID + INVALID,
+        summary="after a full disk, a node needs a restart, and "
+        "[may serve a stale read](../../findings/galera_stale_read/README.md)",
+        known_bug=UNAPPLIED_WRITE,
+    ),
     "kafka": PASSES,
     "mongodb": Expectation(full_disk=VALID + UNKNOWN, summary="passes; a full disk may hit nothing (preallocation)"),
     "nats": Expectation(
@@ -69,7 +74,7 @@ EXPECTATIONS = {
     "rabbitmq": Expectation(
         full_disk=VALID + OUTAGE,
         summary="a node whose disk was full may keep refusing logins",
-        known_outage=REFUSED_LOGINS,
+        known_bug=REFUSED_LOGINS,
     ),
     "redis": ASYNCHRONOUS,
     "redis_cluster": ASYNCHRONOUS,
@@ -80,7 +85,7 @@ EXPECTATIONS = {
         failed_fsync=VALID + OUTAGE,
         summary="rarely, a member [does not rejoin](../../findings/zookeeper_disk_error/README.md) "
         "after a failed fsync",
-        known_outage=LOST_LOG_HEADER,
+        known_bug=LOST_LOG_HEADER,
     ),
 }
 UNTESTED = {"konsul-go"}

@@ -43,6 +43,7 @@ STUCK_FOLLOWER = outage(
 )
 REFUSED_LOGINS = outage("no recovery after full_disk.*ACCESS_REFUSED")
 LOST_LOG_HEADER = outage(r"no recovery after failed_fsync.*: n\d did not respond", "invalid magic number 0 ")
+UNAPPLIED_WRITE = Symptom(Verdict.INVALID, "stale read", "HA_ERR_RECORD_FILE_FULL")
 
 SYMPTOMS = {
     "consul_old_snapshot": [crash("panic: log not found")],
