@@ -86,14 +86,16 @@ def test_a_system_gets_its_expected_verdict(name: str, scenario: str, tmp_path: 
     is_waived = any(result.waived for result in run.results)
     record_property("result", f"{run.verdict.name}, waiver" if is_waived else run.verdict.name)
     assert run.verdict in getattr(EXPECTATIONS[name], scenario), explain(run.stored)
+    results = list(run.results)
     known = EXPECTATIONS[name].known_bug
     if run.verdict is Verdict.OUTAGE or (known and run.verdict is known.verdict):
         assert known is not None
         assert known.is_in(run), explain(run.stored)
         failed_disks = {failure.node for failure in run.stored.evidence().records(DiskFailed)}
         assert any(f": {node} " in run.decisive.reason for node in failed_disks), explain(run.stored)
-    finished = [result for result in run.results if "cut short after a failure" not in result.reason]
-    hidden = {result.verdict for result in finished} - {run.verdict, Verdict.VALID, Verdict.SKIPPED}
+        # Once the known bug has failed the run, the recovery phase does not wait for that node.
+        results = [result for result in results if "cut short after a failure" not in result.reason]
+    hidden = {result.verdict for result in results} - {run.verdict, Verdict.VALID, Verdict.SKIPPED}
     assert not hidden, explain(run.stored)
 
 
