@@ -112,7 +112,7 @@ def _final_stall(majority: Majority, access: Access, shard_key: str, evidence: E
 
     nodes = tuple(sorted(majority.nodes))
     problem = f"{listed(nodes)} served no {access.value} for {lasted_s:.1f} s from {stalled.since_s:.4f}"
-    advice = f"to decide whether that is an outage, {_remedy(slow, evidence)}"
+    advice = f"to decide whether that is an outage, {_remedy(lasted_s, slow, evidence)}"
     result = CheckResult(CHECK, Verdict.UNKNOWN, f"{problem}, until the test ended its fault", until_s)
     result = replace(result, nodes=nodes, since_s=stalled.since_s, advice=(advice,))
     return Outage(result, lasted_s, is_leader_disk_hang=_has_slow_leader_disk(stalled, evidence))
@@ -210,8 +210,10 @@ def _was_tried(majority: Majority, unserved: Sequence[Operation], evidence: Evid
     return tried >= liveness.nodes_with_clients(majority, evidence)
 
 
-def _remedy(slow: Sequence[Period], evidence: Evidence) -> str:
+def _remedy(lasted_s: float, slow: Sequence[Period], evidence: Evidence) -> str:
     if slow:  # No deadline applies, however long the fault lasts.
         return "wait for a response during the fault, as with cluster.wait_for_writes() while clients run"
     proof_s = math.ceil(liveness.PROOF_DEADLINES * evidence.settings.deadline_s)
-    return f"keep the fault and the requests going for {proof_s} s, or call cluster.wait_for_writes() during it"
+    # The stall may have lasted that long with hardly a request, as when two rival leaders could not be probed.
+    duration = f"a further {proof_s} s" if lasted_s >= proof_s else f"{proof_s} s"
+    return f"keep the fault and the requests going for {duration}, or call cluster.wait_for_writes() during it"
