@@ -325,6 +325,8 @@ class System:
         if slow and (not has_one_known_leader or self._shards[0].leader in slow):
             return False
         healthy = {name for name, node in self.nodes.items() if not node.fsync_fails} - slow
+        # An old primary would lose a probe. If it has as many followers as its successor, neither can safely get one.
+        healthy -= self._old_primaries
         # A system config does not say which nodes hold a shard, so any two may be its only replicas.
         needed = len(self.nodes) - 1 if len(self._shards) > 1 else len(self.nodes) // 2 + 1
         return any(len(self.nodes[name].peers & healthy) >= needed for name in healthy)
@@ -360,12 +362,18 @@ class System:
             if 2 * len(replicas) <= len(self.nodes):
                 raise UnavailableError("too few replicas")
         is_unreplicated = name in self._old_primaries or len(node.peers) < len(self.nodes)
-        if self._design.shape is Shape.ASYNCHRONOUS and is_unreplicated and version.is_from_test:
+        is_wanted = version.is_from_test or self._stands_in_for_clients(name)
+        if self._design.shape is Shape.ASYNCHRONOUS and is_unreplicated and is_wanted:
             self.has_misbehaved = True
         node.copy[key] = version
         self._lost.pop(key, None)
         for peer in sorted(node.peers):
             self._sync(peer)
+
+    def _stands_in_for_clients(self, name: str) -> bool:
+        """Return whether a probe to this node is a write that the background clients are trying to make anyway."""
+        is_safe_target = self._has_majority(name) and name not in self._old_primaries
+        return self.is_in_test and self.is_under_load and is_safe_target
 
     def _sync(self, name: str) -> None:
         node = self.nodes[name]

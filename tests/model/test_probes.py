@@ -6,7 +6,7 @@ from bench.api import Cluster, Rate, Toxic, Verdict
 from bench.core.workload import OpGenerator
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from tests.model.experiment import KEY, Experiment, FaultKind, Noise, RunExperiment, Step
-from tests.model.system import Design, Shape, System, UnavailableError, Version
+from tests.model.system import Bug, Design, Shape, System, UnavailableError, Version
 
 LEADER = frozenset({"leader"})
 
@@ -29,6 +29,46 @@ def test_clients_that_only_read_cause_no_write_that_a_failover_could_lose(run: R
     result = run(Experiment(Design(Shape.ASYNCHRONOUS, fields=LEADER), (), script=promote_a_lagging_replica))
 
     assert result.verdict is Verdict.VALID, str(result)
+
+
+@pytest.mark.parametrize(("clients", "verdict"), [(2, Verdict.INVALID), (0, Verdict.VALID)])
+def test_a_failover_can_lose_a_probe_only_if_the_test_was_trying_to_write(
+    run: RunExperiment, clients: int, verdict: Verdict
+) -> None:
+    promote_a_lagging_replica = Step(FaultKind.KILL, "n2"), Step(FaultKind.KILL, "n1", heals=False)
+    noise = Noise(clients=clients, requests_per_deadline=0.5)  # None of their few writes reaches the primary.
+    design = Design(Shape.ASYNCHRONOUS, fields=LEADER)
+
+    result = run(Experiment(design, promote_a_lagging_replica, noise, sends_requests=False))
+
+    assert result.verdict is verdict, str(result)
+    assert result.has_misbehaved == ("lost write: probe-" in str(result))
+
+
+def rival_primaries(deadlines: float) -> Experiment:
+    """Return an outage that begins as the old primary n2 returns to its successor. Neither of them has a follower."""
+    last = Step(FaultKind.ISOLATE, "n1", deadlines, heals=False)
+    return Experiment(
+        Design(Shape.ASYNCHRONOUS, bug=Bug.NEEDS_EVERY_NODE, fields=LEADER),
+        (Step(FaultKind.ISOLATE, "n1"), Step(FaultKind.KILL, "n2"), last),
+        Noise(clients=1, requests_per_deadline=0.5, machine_stalls=True),
+    )
+
+
+def test_rival_primaries_get_no_probe_so_their_stall_is_undecided(run: RunExperiment) -> None:
+    result = run(rival_primaries(deadlines=2))
+
+    (stall,) = (check for check in result.results if check.verdict is Verdict.UNKNOWN)
+    assert "served no write for 3.5 s" in stall.reason
+    assert "going for a further 3 s" in stall.advice[0]
+    assert not result.effects
+
+
+def test_a_longer_fault_decides_the_stall_of_rival_primaries(run: RunExperiment) -> None:
+    result = run(rival_primaries(deadlines=3.5))
+
+    assert result.verdict is Verdict.OUTAGE, str(result)
+    assert result.effects
 
 
 @pytest.mark.parametrize("shape", [Shape.LEADER, Shape.SHARDED])
