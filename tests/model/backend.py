@@ -154,10 +154,11 @@ class ModelBackend(Backend):
         return self.now_s, self._stalled_s
 
     def stall(self, seconds: float) -> None:
-        """Freeze the whole machine."""
+        """Freeze the bench and all nodes."""
         since_s = self.now_s
         self._stalled_s += seconds
         self.system.note_stall()
+        self._links.note_stall(seconds)
         self.timeline.record(BenchStalled(self.now_s, since_s, seconds))
 
     def deadline_s(self, timeout_s: float) -> float:
@@ -359,6 +360,14 @@ class _Links(Links):
                 self._silent_until_s[link] = max(self._silent_until_s[link], drained_s)
         for at_s in {now_s, *(self._silent_until_s[link] for link in previous)}:
             self._engine.at(max(at_s, now_s), self._update)
+
+    def note_stall(self, seconds: float) -> None:
+        """Let the time pass for TCP, whose timers run while processes are frozen."""
+        for link in self._cut_s:
+            self._cut_s[link] -= seconds
+        for link in self._silent_until_s:
+            self._silent_until_s[link] -= seconds
+            self._engine.at(max(self._silent_until_s[link], self._engine.now), self._update)
 
     def _update(self, _: None) -> None:
         working = {link for link in self._faults.states if self._works(link)}

@@ -133,3 +133,15 @@ def test_a_slow_client_that_keeps_missing_the_leader_of_its_shard_sees_no_outage
     result = run(Experiment(design, (pause, Step(FaultKind.SIGKILL, "n1"), pause), noise))
 
     assert result.verdict is Verdict.VALID, str(result)
+
+
+@pytest.mark.parametrize(("machine_stalls", "is_outage"), [(False, True), (True, False)])
+def test_a_stall_during_a_cut_lengthens_the_backoff_in_which_no_service_is_due(
+    run: RunExperiment, machine_stalls: bool, is_outage: bool
+) -> None:
+    steps = Step(FaultKind.ISOLATE, "n2", deadlines=0.05), Step(FaultKind.KILL, "n3")
+    noise = Noise(clients=2, machine_stalls=machine_stalls)
+
+    result = run(Experiment(Design(Shape.LEADER, bug=Bug.NEEDS_EVERY_NODE), steps, noise))
+
+    assert (result.verdict is Verdict.OUTAGE) == bool(result.effects) == is_outage, str(result)
