@@ -25,7 +25,7 @@ from bench.cluster.backend.protocol import (
 from bench.cluster.backend.shards import find_shards
 from bench.cluster.backend.state import ClusterState, Recorder
 from bench.cluster.cluster import Cluster
-from bench.core.analysis.backoff import backoff_end_s
+from bench.core.analysis.backoff import MAX_BACKOFF_S, backoff_end_s
 from bench.core.capabilities import NOT_LIVE
 from bench.core.case import Plan
 from bench.core.errors import WaitTimeoutError
@@ -341,6 +341,7 @@ class _Links(Links):
         self._engine = engine
         self._faults = ActiveFaults(peer_links(nodes), UP, self._enforce)
         self._cut_s: dict[Link, float] = {}
+        """Since when TCP has been backing off. A further cut before its next retransmission adds to the first."""
         self._silent_until_s = dict.fromkeys(peer_links(nodes), 0.0)
         self.reachable = dict.fromkeys(nodes, frozenset(nodes))
 
@@ -353,8 +354,8 @@ class _Links(Links):
         for link in previous:
             if self._faults.states[link].cut is Mode.BLACKHOLE:
                 self._cut_s.setdefault(link, now_s)
-            elif link in self._cut_s:
-                self._silent_until_s[link] = now_s + (now_s - self._cut_s.pop(link))
+            elif previous[link].cut is Mode.BLACKHOLE:
+                self._silent_until_s[link] = now_s + min(now_s - self._cut_s[link], MAX_BACKOFF_S)
             if not self._faults.states[link].latency_ms:  # New messages wait behind the delayed ones.
                 drained_s = now_s + previous[link].latency_ms / 1000
                 self._silent_until_s[link] = max(self._silent_until_s[link], drained_s)
@@ -370,6 +371,9 @@ class _Links(Links):
             self._engine.at(max(self._silent_until_s[link], self._engine.now), self._update)
 
     def _update(self, _: None) -> None:
+        for link, state in self._faults.states.items():
+            if not state.cut and self._engine.now >= self._silent_until_s[link]:
+                self._cut_s.pop(link, None)
         working = {link for link in self._faults.states if self._works(link)}
         for node in self.reachable:
             peers = (link.target for link in working if link.source == node and link.reverse in working)

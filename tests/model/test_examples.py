@@ -145,3 +145,16 @@ def test_a_stall_during_a_cut_lengthens_the_backoff_in_which_no_service_is_due(
     result = run(Experiment(Design(Shape.LEADER, bug=Bug.NEEDS_EVERY_NODE), steps, noise))
 
     assert (result.verdict is Verdict.OUTAGE) == bool(result.effects) == is_outage, str(result)
+
+
+@pytest.mark.parametrize(("deadlines", "is_outage"), [(2, False), (3, True)])
+def test_service_is_due_only_after_the_backoff_of_two_cuts_together(
+    run: RunExperiment, deadlines: float, is_outage: bool
+) -> None:
+    cut = Step(FaultKind.ISOLATE, "n2", deadlines=0.5)
+    steps = cut, cut, Step(FaultKind.KILL, "n3", deadlines)
+    design = Design(Shape.LEADER, bug=Bug.NEEDS_EVERY_NODE)
+
+    result = run(Experiment(design, steps, Noise(clients=2, timeout_scale=1), sends_requests=False))
+
+    assert (result.verdict is Verdict.OUTAGE) == bool(result.effects) == is_outage, str(result)
