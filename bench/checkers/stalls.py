@@ -107,12 +107,15 @@ def _final_stall(majority: Majority, access: Access, shard_key: str, evidence: E
         if due_s > until_s:
             return None
         was_tried = _was_tried(majority._replace(since_s=due_s), unserved, evidence)
-    if not was_tried:
+    # The bench sends rival leaders no probe, because one of them would lose it. That must not turn a stall into a pass.
+    rivals = _rival_leaders(majority._replace(since_s=due_s), evidence)
+    is_unprobed = bool(rivals) and any(op.completed_s >= due_s for op in unserved)
+    if not (was_tried or is_unprobed):
         return None
 
     nodes = tuple(sorted(majority.nodes))
     problem = f"{listed(nodes)} served no {access.value} for {lasted_s:.1f} s from {stalled.since_s:.4f}"
-    advice = f"to decide whether that is an outage, {_remedy(lasted_s, slow, evidence)}"
+    advice = f"to decide whether that is an outage, {_remedy(slow, rivals, evidence)}"
     result = CheckResult(CHECK, Verdict.UNKNOWN, f"{problem}, until the test ended its fault", until_s)
     result = replace(result, nodes=nodes, since_s=stalled.since_s, advice=(advice,))
     return Outage(result, lasted_s, is_leader_disk_hang=_has_slow_leader_disk(stalled, evidence))
@@ -165,6 +168,16 @@ def _is_known_leaderless(majority: Majority, at_s: float, evidence: Evidence) ->
     return reports_leaders and majority.nodes.isdisjoint(leaders_between(evidence, at_s, at_s))
 
 
+def _rival_leaders(majority: Majority, evidence: Evidence) -> list[str]:
+    """Return the nodes of the majority that claimed to lead at both ends of its interval, if there were several."""
+    if any(evidence.records(ShardsFound)):  # Each shard has a leader of its own.
+        return []
+    claimants = majority.nodes
+    for at_s in majority.since_s, majority.until_s:
+        claimants &= leaders_between(evidence, at_s, at_s)
+    return sorted(claimants) if len(claimants) > 1 else []
+
+
 def _has_overdue_request(majority: Majority, unserved: Sequence[Operation], due_s: float) -> bool:
     for op in unserved:
         if op.response.redirect_to:  # That is a follower's correct response.
@@ -210,10 +223,10 @@ def _was_tried(majority: Majority, unserved: Sequence[Operation], evidence: Evid
     return tried >= liveness.nodes_with_clients(majority, evidence)
 
 
-def _remedy(lasted_s: float, slow: Sequence[Period], evidence: Evidence) -> str:
+def _remedy(slow: Sequence[Period], rivals: Sequence[str], evidence: Evidence) -> str:
     if slow:  # No deadline applies, however long the fault lasts.
         return "wait for a response during the fault, as with cluster.wait_for_writes() while clients run"
     proof_s = math.ceil(liveness.PROOF_DEADLINES * evidence.settings.deadline_s)
-    # The stall may have lasted that long with hardly a request, as when two rival leaders could not be probed.
-    duration = f"a further {proof_s} s" if lasted_s >= proof_s else f"{proof_s} s"
-    return f"keep the fault and the requests going for {duration}, or call cluster.wait_for_writes() during it"
+    if rivals:
+        return f"keep sending requests to every node for {proof_s} s of the fault: {listed(rivals)} were rival leaders"
+    return f"keep the fault and the requests going for {proof_s} s more, or call cluster.wait_for_writes() during it"

@@ -118,6 +118,12 @@ class Result(NamedTuple):
     effects: set[str]
     """See `System.effects`."""
     has_misbehaved: bool
+    had_rivals_in_outage: bool
+
+    @property
+    def is_reported(self) -> bool:
+        """Whether the test has failed. For an outage that the bench could not safely probe, UNKNOWN is enough."""
+        return not self.is_green or (self.had_rivals_in_outage and self.verdict is Verdict.UNKNOWN)
 
     @property
     def verdict(self) -> Verdict:
@@ -156,7 +162,7 @@ def run_experiment(experiment: Experiment, item: pytest.Item, folder: Path) -> R
     store.remove(stored.folder)
     errors = [result for result in stored.results if result.rule in (CRASHED, TIME_LIMIT)]
     assert not errors, "an error of the bench must not count as the detection of a bug"
-    return Result(is_green, stored.results, truth.effects, truth.has_misbehaved)
+    return Result(is_green, stored.results, truth.effects, truth.has_misbehaved, truth.had_rivals_in_outage)
 
 
 @contextlib.contextmanager

@@ -154,6 +154,8 @@ class System:
         """Whether the test has background clients that write, however rarely."""
         self.has_misbehaved = False
         """Whether a violation would be a real bug, even if no client can have observed it."""
+        self.had_rivals_in_outage = False
+        """Whether the majority had two primaries during an outage. The bench may not know which would keep a probe."""
 
     @property
     def effects(self) -> set[str]:
@@ -307,7 +309,9 @@ class System:
         if not (self._lacks_a_node() and self._has_healthy_majority()):
             self._blocked_since_s = math.inf
             self._hung_writes_s.clear()
-        elif self._now_s - since_s > LONG_OUTAGE * self._deadline_s:
+            return
+        self.had_rivals_in_outage |= any(map(self._has_majority, self._old_primaries))
+        if self._now_s - since_s > LONG_OUTAGE * self._deadline_s:
             self._misbehave("a healthy majority served no write")
         elif self.is_under_load:
             self._blocked_since_s = min(self._blocked_since_s, self._now_s)
@@ -325,8 +329,6 @@ class System:
         if slow and (not has_one_known_leader or self._shards[0].leader in slow):
             return False
         healthy = {name for name, node in self.nodes.items() if not node.fsync_fails} - slow
-        # An old primary would lose a probe. If it has as many followers as its successor, neither can safely get one.
-        healthy -= self._old_primaries
         # A system config does not say which nodes hold a shard, so any two may be its only replicas.
         needed = len(self.nodes) - 1 if len(self._shards) > 1 else len(self.nodes) // 2 + 1
         return any(len(self.nodes[name].peers & healthy) >= needed for name in healthy)
@@ -371,7 +373,7 @@ class System:
             self._sync(peer)
 
     def _stands_in_for_clients(self, name: str) -> bool:
-        """Return whether a probe to this node is a write that the background clients are trying to make anyway."""
+        """Return whether a probe to this node is allowed, because a background client could write there too."""
         is_safe_target = self._has_majority(name) and name not in self._old_primaries
         return self.is_in_test and self.is_under_load and is_safe_target
 

@@ -60,15 +60,44 @@ def test_rival_primaries_get_no_probe_so_their_stall_is_undecided(run: RunExperi
 
     (stall,) = (check for check in result.results if check.verdict is Verdict.UNKNOWN)
     assert "served no write for 3.5 s" in stall.reason
-    assert "going for a further 3 s" in stall.advice[0]
-    assert not result.effects
+    assert "going for 3 s more" in stall.advice[0]
+    assert result.effects
+    assert result.is_reported
 
 
 def test_a_longer_fault_decides_the_stall_of_rival_primaries(run: RunExperiment) -> None:
     result = run(rival_primaries(deadlines=3.5))
 
     assert result.verdict is Verdict.OUTAGE, str(result)
-    assert result.effects
+
+
+@pytest.mark.parametrize(
+    ("client_timeout_s", "tried", "verdict"),
+    [(60, [], Verdict.UNKNOWN), (60, ["n1", "n2"], Verdict.OUTAGE), (0.1, [], Verdict.VALID)],
+    ids=["a client waits", "the test follows the advice", "nobody waits"],
+)
+def test_lasting_rivals_do_not_pass_untried_while_a_client_waits(
+    run: RunExperiment, monkeypatch: pytest.MonkeyPatch, client_timeout_s: float, tried: list[str], verdict: Verdict
+) -> None:
+    def one_write() -> OpGenerator:
+        yield Put(KEY, "hangs")
+
+    def pause_the_only_follower(cluster: Cluster) -> None:
+        cluster.pause("n3")
+        cluster.start_clients([one_write()], nodes=["n3"], rate=Rate(0))
+        for number in range(20):
+            cluster.wait(0.2)
+            for node in tried:
+                cluster.send(node, Put(node, str(number)))
+
+    monkeypatch.setattr("tests.model.system.DEMOTION", 3)
+    design = Design(Shape.ASYNCHRONOUS, bug=Bug.NEEDS_EVERY_NODE, fields=LEADER)
+    depose_n1 = (Step(FaultKind.PAUSE, "n1", deadlines=0.5),)
+    noise = Noise(client_timeout_s=client_timeout_s)
+
+    result = run(Experiment(design, depose_n1, noise, sends_requests=False, script=pause_the_only_follower))
+
+    assert result.verdict is verdict, str(result)
 
 
 @pytest.mark.parametrize("shape", [Shape.LEADER, Shape.SHARDED])

@@ -43,7 +43,7 @@ def test_a_bug_fails_the_test_if_it_took_effect(run: RunExperiment, bug: Bug, sc
 
         if result.effects:
             effective.append(experiment)
-            assert not result.is_green, str(result)
+            assert result.is_reported, str(result)
         elif not result.has_misbehaved:
             assert result.is_green, str(result)
 
@@ -65,6 +65,6 @@ def test_neither_noise_nor_a_further_field_turns_a_failure_into_a_pass(
         result = run(plain._replace(design=with_fields(plain.design, fields), noise=noise))
 
         if result.effects:
-            assert not result.is_green, str(result)
+            assert result.is_reported, str(result)
 
     check()
