@@ -364,7 +364,7 @@ class System:
             if 2 * len(replicas) <= len(self.nodes):
                 raise UnavailableError("too few replicas")
         is_unreplicated = name in self._old_primaries or len(node.peers) < len(self.nodes)
-        is_wanted = version.is_from_test or self._stands_in_for_clients(name)
+        is_wanted = version.is_from_test or self._may_bench_write(name)
         if self._design.shape is Shape.ASYNCHRONOUS and is_unreplicated and is_wanted:
             self.has_misbehaved = True
         node.copy[key] = version
@@ -372,10 +372,13 @@ class System:
         for peer in sorted(node.peers):
             self._sync(peer)
 
-    def _stands_in_for_clients(self, name: str) -> bool:
-        """Return whether a probe to this node is allowed, because a background client could write there too."""
-        is_safe_target = self._has_majority(name) and name not in self._old_primaries
-        return self.is_in_test and self.is_under_load and is_safe_target
+    def _may_bench_write(self, name: str) -> bool:
+        """Return whether the bench may write to this asynchronous primary, although a failover could lose the write."""
+        if name in self._old_primaries:
+            return False
+        if self.is_in_test:  # A background client could write there too.
+            return self.is_under_load and self._has_majority(name)
+        return not self._has_majority(name)  # It is healed and the only leader, but its links are still silent.
 
     def _sync(self, name: str) -> None:
         node = self.nodes[name]

@@ -113,6 +113,16 @@ def test_the_bench_does_not_write_to_an_old_primary_that_has_returned(
     assert result.verdict is Verdict.VALID, str(result)
 
 
+def test_a_failover_just_after_the_heal_really_loses_a_write_of_the_recovery_phase(run: RunExperiment) -> None:
+    design = Design(Shape.ASYNCHRONOUS, fields=VIEWS, lists_live_members=True)
+    steps = Step(FaultKind.KILL, "n2", 0.05, heals=False), *KILL_LEADER, Step(FaultKind.ISOLATE, "n1", heals=False)
+
+    result = run(Experiment(design, steps, sends_requests=False))
+
+    assert "lost write: end-" in str(result)
+    assert result.has_misbehaved
+
+
 @pytest.mark.parametrize("shape", [Shape.LEADER, Shape.FORWARDING, Shape.NO_DATA])
 @pytest.mark.parametrize(("killed", "verdict"), [(["n1"], Verdict.VALID), (["n1", "n2"], Verdict.UNKNOWN)])
 def test_nodes_that_the_bench_leaves_down_are_no_outage(
