@@ -94,6 +94,20 @@ def test_the_refusals_of_one_node_count_only_if_it_leads(leaders: list[str], war
     assert is_stall(6, sent(1, 6, to=["n2"]), *(leads(node, 2) for node in leaders)) == warns
 
 
+@pytest.mark.parametrize(
+    ("records", "warns"),
+    [
+        pytest.param([leads("n3", 2)], True, id="rivals"),
+        pytest.param([], False, id="one leader"),
+        pytest.param([leads("n3", 5.9)], False, id="a new leader at the end"),
+        pytest.param([leads("n3", 2), Status(4, "n3", 4, "Follower", None)], False, id="one steps down"),
+        pytest.param([leads("n3", 2), ShardsFound(0, ("k", "other"))], False, id="shards"),
+    ],
+)
+def test_a_majority_that_was_not_tried_counts_only_if_it_has_rival_leaders(records: list[Record], warns: bool) -> None:
+    assert is_stall(6, sent(1, 6, to=["n1"]), leads("n2", 2), *records) == warns
+
+
 @pytest.mark.parametrize(("invoked_s", "warns"), [(5.9, False), (5.5, True)])
 def test_a_request_just_before_the_heal_may_still_be_on_its_way(invoked_s: float, warns: bool) -> None:
     pending = [Operation(0, node, PUT, OK, invoked_s, 6.1) for node in MAJORITY]
