@@ -98,6 +98,8 @@ def test_lasting_rivals_do_not_pass_untried_while_a_client_waits(
     result = run(Experiment(design, depose_n1, noise, sends_requests=False, script=pause_the_only_follower))
 
     assert result.verdict is verdict, str(result)
+    advice = " ".join(line for check in result.results for line in check.advice)
+    assert ("n1 and n2 were rival leaders" in advice) == (verdict is Verdict.UNKNOWN)
 
 
 @pytest.mark.parametrize("shape", [Shape.LEADER, Shape.SHARDED])
