@@ -46,7 +46,7 @@ def _final_disagreement(evidence: Evidence) -> list[CheckResult]:
     end_s = evidence.end_s
     if any(evidence.records(RecoveryBegan)) or active_faults(evidence, end_s):
         return []
-    starts_s = views.disagreement_starts(evidence.timeline, Membership.of(evidence).with_clients)
+    starts_s = views.disagreement_starts(evidence.timeline, Membership.of(evidence))
     recent_s = end_s - evidence.settings.deadline_s / 2
     lasting = [found for found, since_s in starts_s.items() if max(since_s, healed_s(evidence)) < recent_s]
     reason = f"the run ended before the deadline, but {views.summary(lasting)}"
@@ -68,9 +68,9 @@ def fault_free_periods(evidence: Evidence, since_s: float, also_busy: Iterable[I
 
 def _outages(evidence: Evidence, ready: Ready, calm_since_s: float, calm_until_s: float) -> Iterator[Outage]:
     """Yield an outage whenever nodes disagreed on members or leader past the deadline in this fault-free period."""
-    members = Membership.of(evidence.until(calm_until_s)).with_clients
+    membership = Membership.of(evidence.until(calm_until_s))
     polls = [polled for polled in evidence.records(ViewsPolled) if polled.at_s <= calm_until_s]
-    for split_s, agreed_s in _disagreement_intervals(polls, members):
+    for split_s, agreed_s in _disagreement_intervals(polls, membership):
         since_s = max(split_s, calm_since_s)
         until_s = min(agreed_s, calm_until_s)
         due_s = since_s + recovery_deadline_s(evidence.settings)
@@ -79,19 +79,21 @@ def _outages(evidence: Evidence, ready: Ready, calm_since_s: float, calm_until_s
         if ready.has_workload and not _has_written(evidence, since_s, (since_s + due_s) / 2):
             continue  # An idle cluster need not make progress, and one that refuses writes fails another check.
         known = [polled for polled in polls if polled.at_s <= due_s]
-        found = views.disagreements(known[-1], members)
+        found = views.disagreements(known[-1], membership.with_clients, membership.removed)
         reason = f"with no fault active, the views differed for {until_s - since_s:.1f} s: {views.summary(found)}"
         nodes = tuple(dict.fromkeys(node for disagreement in found for node in disagreement.nodes))
-        result = CheckResult(CHECK, Verdict.OUTAGE, reason, due_s, views.describe_disagreements(known, members))
+        result = CheckResult(CHECK, Verdict.OUTAGE, reason, due_s, views.describe_disagreements(known, membership))
         result = replace(result, nodes=nodes, since_s=since_s, until_s=until_s, signature=liveness.SPLIT_VIEWS)
         yield Outage(result, agreed_s - since_s)
 
 
-def _disagreement_intervals(polls: Sequence[ViewsPolled], members: Sequence[str]) -> Iterator[Interval]:
+def _disagreement_intervals(polls: Sequence[ViewsPolled], membership: Membership) -> Iterator[Interval]:
     """Yield the intervals in which the nodes reported different members or leaders. The last may end at infinity."""
+    members = membership.with_clients
+    removed = membership.removed
     split_s = None
     for polled in polls:
-        is_split = len(polled.views) >= len(members) and bool(views.disagreements(polled, members))
+        is_split = len(polled.views) >= len(members) and bool(views.disagreements(polled, members, removed))
         if is_split and split_s is None:
             split_s = polled.at_s
         elif not is_split and split_s is not None:

@@ -135,7 +135,7 @@ class Commands:
 
     def _disagreements(self) -> list[dict[str, Any]]:
         """Return each disagreement between the nodes' status reports, with its start time and duration."""
-        found = views.disagreement_starts(self._cluster.timeline, self._backend.membership().with_clients)
+        found = views.disagreement_starts(self._cluster.timeline, self._backend.membership())
         now_s = self._cluster.now_s
         return [
             {"words": disagreement.sentence, "since_s": round(since_s, 1), "for_s": round(now_s - since_s)}

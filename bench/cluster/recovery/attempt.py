@@ -203,7 +203,7 @@ class RecoveryAttempt:
         if not found:
             return None
         nodes = tuple(dict.fromkeys(node for disagreement in found for node in disagreement.nodes))
-        details = views.describe_disagreements(backend.timeline, backend.membership().with_clients)
+        details = views.describe_disagreements(backend.timeline, backend.membership())
         return StallError(Stall(backend.now_s, views.summary(found), nodes, details, is_about_views=True))
 
     def _stall(self, reason: str, nodes: Sequence[str] = ()) -> StallError:

@@ -14,7 +14,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from enum import StrEnum
-from functools import cached_property
+from functools import cached_property, partial
 from typing import NamedTuple
 
 from bench.checkers.followers import followers_serve
@@ -269,7 +269,7 @@ class RecoveryChecklist:
         return result
 
     def _members(self) -> Result:
-        state, detail = self._views("members", views.of_members)
+        state, detail = self._views("members", partial(views.of_members, removed=self.membership.removed))
         if state is CheckState.MET and views.have_ignored_partition(self._evidence):
             return CheckState.SKIPPED, "had lists of members that never changed, not even during a partition"
         return state, detail

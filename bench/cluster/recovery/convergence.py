@@ -39,7 +39,9 @@ def _may_have_old_leader(backend: Backend, statuses: Mapping[str, NodeStatus | N
 def differing_views(backend: Backend) -> list[Disagreement]:
     """Poll the nodes, and return the running members' disagreements about the member list and the leader."""
     polled = backend.poll_views()
-    return disagreements(polled, list(filter(backend.processes.is_running, backend.membership().with_clients)))
+    membership = backend.membership()
+    running = list(filter(backend.processes.is_running, membership.with_clients))
+    return disagreements(polled, running, membership.removed)
 
 
 def running_statuses(backend: Backend) -> dict[str, NodeStatus | None]:

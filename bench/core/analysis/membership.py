@@ -75,6 +75,10 @@ class Membership(dict[str, MemberState]):
         return [node for node in self.members if node not in without_clients]
 
     @property
+    def removed(self) -> list[str]:
+        return [node for node, member_state in self.items() if member_state is MemberState.REMOVED]
+
+    @property
     def held_back(self) -> list[str]:
         return [node for node, member_state in self.items() if member_state is MemberState.HELD_BACK]
 

@@ -4,6 +4,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
+from bench.core.analysis.membership import Membership
 from bench.core.analysis.periods import periods_of
 from bench.core.evidence import Evidence
 from bench.core.operations import Leave
@@ -20,22 +21,36 @@ class Disagreement(NamedTuple):
     nodes: tuple[str, ...]
 
 
-def disagreements(polled: ViewsPolled, members: Collection[str]) -> list[Disagreement]:
-    """Return the disagreements of `members` about membership and the leader. Unresponsive members are ignored."""
-    return [*of_members(polled, members), *of_leader(polled, members)]
+def disagreements(polled: ViewsPolled, members: Collection[str], removed: Collection[str] = ()) -> list[Disagreement]:
+    """Return the disagreements of `members` about membership and the leader. Unresponsive members are ignored.
+
+    `removed` are the nodes that have left on request.
+    """
+    return [*of_members(polled, members, removed), *of_leader(polled, members)]
 
 
-def of_members(polled: ViewsPolled, members: Collection[str]) -> Iterator[Disagreement]:
-    """Yield a disagreement for the nodes whose member list omits one of `members`. A node need not list itself."""
+def of_members(polled: ViewsPolled, members: Collection[str], removed: Collection[str] = ()) -> Iterator[Disagreement]:
+    """Yield a disagreement for the nodes whose list omits one of `members`, or keeps a node that others have dropped.
+
+    A node need not list itself. Lists that all keep a `removed` node agree, because some systems never drop one.
+    """
+    lists = {view.node: view.members for view in polled.views if view.node in members and view.members is not None}
     by_missing: dict[tuple[str, ...], list[str]] = defaultdict(list)
-    for view in polled.views:
-        if view.node in members and view.members is not None:
-            missing = set(members).difference(view.members, [view.node])
-            by_missing[tuple(sorted(missing))].append(view.node)
+    for node, listed_nodes in lists.items():
+        missing = set(members).difference(listed_nodes, [node])
+        by_missing[tuple(sorted(missing))].append(node)
     by_missing.pop((), None)
     for missing_nodes, nodes in by_missing.items():
         verb = "do" if len(nodes) > 1 else "does"
         yield Disagreement(f"{listed(nodes)} {verb} not list {listed(missing_nodes, 'or')}", (*missing_nodes, *nodes))
+
+    for former in removed:
+        keeping = [node for node in lists if former in lists[node]]
+        dropping = [node for node in lists if node not in keeping]
+        if keeping and dropping:
+            verb = "list" if len(keeping) > 1 else "lists"
+            sentence = f"{listed(keeping)} still {verb} the removed {former}, unlike {listed(dropping)}"
+            yield Disagreement(sentence, tuple(keeping))
 
 
 def of_leader(polled: ViewsPolled, members: Collection[str]) -> Iterator[Disagreement]:
@@ -113,17 +128,20 @@ def _is_partition(cut_pairs: Collection[frozenset[str]], nodes: set[str]) -> boo
     return reached != nodes
 
 
-def disagreement_starts(timeline: Iterable[Record], members: Collection[str]) -> dict[Disagreement, float]:
+def disagreement_starts(timeline: Iterable[Record], membership: Membership) -> dict[Disagreement, float]:
     """Map each current disagreement between nodes about the members or the leader to the time at which it began."""
+    members = membership.with_clients
+    removed = membership.removed
     since_s: dict[Disagreement, float] = {}
     for polled in select(timeline, ViewsPolled):
-        since_s = {found: since_s.get(found, polled.at_s) for found in disagreements(polled, members)}
+        since_s = {found: since_s.get(found, polled.at_s) for found in disagreements(polled, members, removed)}
     return since_s
 
 
-def describe_disagreements(timeline: Iterable[Record], members: Collection[str]) -> tuple[str, ...]:
+def describe_disagreements(timeline: Iterable[Record], membership: Membership) -> tuple[str, ...]:
     """Return a line for each current disagreement about the members or the leader, with the time it began."""
-    return tuple(f"since {at_s:.4f} {found.sentence}" for found, at_s in disagreement_starts(timeline, members).items())
+    starts_s = disagreement_starts(timeline, membership)
+    return tuple(f"since {at_s:.4f} {found.sentence}" for found, at_s in starts_s.items())
 
 
 def summary(found: Iterable[Disagreement]) -> str:

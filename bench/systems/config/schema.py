@@ -383,7 +383,7 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
     the recovery phase need not pause nodes to test replication."""
     member_lists: str = ""
     """Set this to `"leader"` if only the leader's list of the members counts. Without this key, every member must list
-    every other member once the faults are healed."""
+    every other member once the faults are healed, and none may keep a removed node that another has dropped."""
     leaders: str = ""
     """Set this to `"one-at-a-time"` if a leader steps down before another can be elected, as with a lease. Without this
     key, the leaders of different terms may overlap."""

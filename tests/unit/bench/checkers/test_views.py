@@ -4,6 +4,7 @@ import pytest
 
 from bench.checkers.views import views_converge
 from bench.cluster.recovery.checklist import recovery_checks_pass
+from bench.core.analysis.membership import Membership
 from bench.core.analysis.views import disagreement_starts, disagreements, summary
 from bench.core.evidence import Evidence
 from bench.core.status import NodeStatus, view_of
@@ -56,7 +57,22 @@ def test_a_config_can_let_only_the_leaders_list_count(role: str, members: tuple[
 
 def test_a_disagreement_begins_anew_after_an_agreement() -> None:
     polls = [ViewsPolled(at_s, at_s, views) for at_s, views in enumerate([SPLIT, WHOLE, SPLIT, SPLIT])]
-    assert set(disagreement_starts(polls, NODES).values()) == {2}
+    membership = Membership([Started(0, node) for node in NODES], (), ())
+    assert set(disagreement_starts(polls, membership).values()) == {2}
+
+
+@pytest.mark.parametrize(
+    ("keeping", "removed", "sentence"),
+    [
+        pytest.param({"n2"}, ["n4"], "n2 still lists the removed n4, unlike n1 and n3", id="one keeps it"),
+        pytest.param(set(NODES), ["n4"], "", id="all keep it"),
+        pytest.param(set(), ["n4"], "", id="all have dropped it"),
+        pytest.param({"n2"}, [], "", id="it is only down"),
+    ],
+)
+def test_the_lists_must_agree_on_a_removed_node(keeping: set[str], removed: list[str], sentence: str) -> None:
+    views = tuple(View(node, (*NODES, "n4") if node in keeping else tuple(NODES), None) for node in NODES)
+    assert summary(disagreements(ViewsPolled(0, 0, views), NODES, removed)) == sentence
 
 
 def verdicts(*records: Record, has_workload: bool = False) -> list[Verdict]:
