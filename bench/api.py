@@ -8,8 +8,8 @@ A pytest test needs no import, because the fixture `cluster` is a `Cluster`. Sta
   with its `FailureSignature` and `Precondition`.
 * Faults, for `Cluster.inject` and `Cluster.begin`: `Kill`, `Pause`, `SlowDisk`, `Cut` and the others, and `Trigger`.
 * Links: `Link`, `CLIENT`, `Mode`, and the sets of links from `peer_links` and `cuts`.
-* Requests, for `Cluster.send`: `Put`, `Get`, `Delete`, `Join`, `Leave`, `Transfer` and `Perform`. Their result is an
-  `Operation` with an `Outcome`. A `Get` has a `Freshness`.
+* A `Request`, for `Cluster.send`: `Put`, `Get`, `Cas`, `Delete`, `Join`, `Leave`, `Transfer`, `TakeSnapshot` or
+  `Perform`. Its result is an `Operation` with an `Outcome`. A `Get` has a `Freshness`.
 * What nodes report and do: `NodeStatus` and `FileSyscall`.
 * Errors: `UserError`, and its subclasses `WaitTimeoutError`, `DidNotStartError`, `NoSuchNodeError` and
   `UnsupportedError`.
@@ -27,13 +27,13 @@ from bench.cluster.round_engine.load import Load
 from bench.core.case import NodeSettings, PlannedRound, Settings
 from bench.core.errors import DidNotStartError, NoSuchNodeError, UnsupportedError, WaitTimeoutError
 from bench.core.evidence import Evidence
-from bench.core.operations import Access, Join, Leave, Operation, Outcome, Perform, Transfer
+from bench.core.operations import Access, Join, Leave, Operation, Outcome, Perform, Request, TakeSnapshot, Transfer
 from bench.core.status import NodeStatus
 from bench.core.verdict import CheckResult, Verdict
 from bench.core.violation import FailureSignature, Precondition, StoredViolation
 from bench.core.workload import Rate
 from bench.workloads.custom import linearizable_as
-from bench.workloads.key_value.requests import Delete, Freshness, Get, Put
+from bench.workloads.key_value.requests import Cas, Delete, Freshness, Get, Put
 from faults import cuts
 from faults.disk.file_syscalls import FileSyscall
 from faults.errors import UserError
@@ -67,6 +67,7 @@ __all__ = [
     "ILLEGAL",
     "Access",
     "Bandwidth",
+    "Cas",
     "CheckResult",
     "ClockDrift",
     "ClockJump",
@@ -107,6 +108,7 @@ __all__ = [
     "Process",
     "Put",
     "Rate",
+    "Request",
     "Reset",
     "RoundContext",
     "Settings",
@@ -115,6 +117,7 @@ __all__ = [
     "SlowDisk",
     "StoredViolation",
     "Strand",
+    "TakeSnapshot",
     "Toxic",
     "Transfer",
     "Trigger",

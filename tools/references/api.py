@@ -24,7 +24,6 @@ from bench.checkers.linearizability import models
 from bench.cluster.backend.protocol import ClientGroup, Monitor
 from bench.cluster.client import Client, Recorded
 from bench.cluster.network import Network
-from bench.core.operations import Request
 from faults import links
 from faults.kinds import Fault, NodeFault
 from faults.kinds.links import OnLinks
@@ -48,7 +47,6 @@ UNEXPORTED: list[type] = [
     NodeFault,
     OnLinks,
     Recorded,
-    Request,
 ]
 """Classes that users meet without importing them."""
 OBJECTS: dict[str, Any] = {name: getattr(api, name) for name in api.__all__}
@@ -87,7 +85,14 @@ SECTIONS = {
     ],
     "Faults": ["Fault", *sorted(set(_subclasses(Fault)) - {"Fault"}), "Damage", "Trigger", "FileSyscall"],
     "Links": ["Link", "LinkProxy", "Address", "CLIENT", "Mode", "peer_links", "cuts"],
-    "Requests and their results": [*_subclasses(Request), "Freshness", "Operation", "Outcome", "Access", "Recorded"],
+    "Requests and their results": [
+        *_subclasses(api.Request),
+        "Freshness",
+        "Operation",
+        "Outcome",
+        "Access",
+        "Recorded",
+    ],
     "Your own checks": ["Evidence", "CheckResult", "Verdict", "linearizable_as", "ILLEGAL"],
     "Errors": _subclasses(Exception),
 }

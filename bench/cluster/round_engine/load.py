@@ -69,6 +69,7 @@ class Load:
         nodes: The nodes to which clients connect.
         timeout_s: The request timeout of the fast clients: several times the measured latency, at least 0.25 s.
         all_serve: Whether followers accepted writes too when the cluster was new.
+        max_value_bytes: The size of the largest value that the system accepts, if its config states one.
     """
 
     def __init__(self, cluster: Cluster, clients: "BackgroundClients") -> None:
@@ -78,6 +79,7 @@ class Load:
         self.nodes = clients.nodes
         self.timeout_s = clients.timeout_s  # It changes only between rounds.
         self.all_serve = clients.all_serve
+        self.max_value_bytes = cluster.backend.max_value_bytes
 
     def burst(self, node: str, count: int = 32, value_bytes: int = 0) -> list[str]:
         """Send `count` writes of new keys to the node at once, and return the keys without waiting for responses."""

@@ -15,10 +15,11 @@ from bench.scenarios.rounds import (
     members,
     random_faults,
     reads,
+    snapshots,
     views,
 )
 
-MODULES = (commits, reads, logs, elections, connections, members, views, disks, crash_points, random_faults)
+MODULES = (commits, reads, logs, snapshots, elections, connections, members, views, disks, crash_points, random_faults)
 ROUNDS = {name: declared for module in MODULES for name, declared in gather(module).items()}
 
 __all__ = ["ROUNDS", "Round"]

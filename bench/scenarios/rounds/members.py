@@ -16,7 +16,7 @@ from raft_bench.api import (
     Transfer,
     fault_round,
 )
-from raft_bench.round_helpers import COMPACTION_DELAY_S, unrefused_requests, wait_until_rejoined
+from raft_bench.round_helpers import COMPACTION_DELAY_S, fall_behind, unrefused_requests, wait_until_rejoined
 
 ADMIN_TIMEOUTS = 1.75
 """The wait for an admin request, in default timeouts. Admin requests have twice the liveness deadline of writes."""
@@ -39,11 +39,11 @@ def retry_admin_request(cluster: Cluster, context: RoundContext, succeeds: Calla
             cluster.wait_until(try_once, what, ADMIN_TIMEOUTS * cluster.default_timeout_s)
 
 
-def request_until_done(cluster: Cluster, context: RoundContext, request: Join | Leave, away: str) -> None:
+def request_until_done(cluster: Cluster, context: RoundContext, request: Join | Leave, *away: str) -> None:
     """Send the request to the leader among the nodes other than `away`, until one accepts it."""
 
     def succeeds() -> bool:
-        return cluster.client(context.choose_leader(cluster.others(away))).call(request).ok
+        return cluster.client(context.choose_leader(cluster.others(*away))).call(request).ok
 
     retry_admin_request(cluster, context, succeeds, f"a leader accepts the request to {request.function}")
 
@@ -93,6 +93,25 @@ def removed_and_back(cluster: Cluster, context: RoundContext) -> None:
         request_until_done(cluster, context, Join(node), node)
     context.partition()
     cluster.wait_for_writes(20)
+
+
+@fault_round(needs=["cut", "join", "leave"], sources="arc#847", weight=10, nodes=4)
+def missed_removal(cluster: Cluster, context: RoundContext) -> None:
+    """Remove a member while another is cut off, let that one catch up by a snapshot, and add the member again.
+
+    This finds a node that keeps its old members when it installs a snapshot.
+    """
+    node, removed, *_ = context.divide().followers
+    context.mode = Mode.REFUSE  # Held appends would make the snapshot needless.
+    context.partition(node)
+    cluster.wait_for_writes(1, on=cluster.others(node))
+    request_until_done(cluster, context, Leave(removed), node, removed)
+    lag = fall_behind(cluster, context, node, restart_chance=0)
+    context.partition()
+    cluster.wait_until_dropped(removed, timeout_s=ADMIN_TIMEOUTS * cluster.default_timeout_s)
+    lag.observe_snapshot()
+    request_until_done(cluster, context, Join(removed), removed)
+    wait_until_rejoined(cluster, context, removed)
 
 
 @fault_round(

@@ -20,6 +20,7 @@ from tests.live.toys.raft import BUGS
 from tests.marks import long_except
 from tests.round_orders import as_listed, planned_round
 from tests.unit.bench.scenarios.rounds import controls as simulated
+from tests.unit.bench.scenarios.rounds import snapshot_bugs
 
 TOY = TOYS / "raft.toml"
 SETTINGS = Settings(
@@ -132,7 +133,7 @@ def test_a_search_ends_a_case_at_the_outage_that_makes_a_round_time_out(tmp_path
 
 
 def test_every_family_of_rounds_has_a_control() -> None:
-    controlled = (*CONTROLS, *connections.CONTROLS, *simulated.CONTROLS, *members.CONTROLS)
+    controlled = (*CONTROLS, *connections.CONTROLS, *simulated.CONTROLS, *snapshot_bugs.CONTROLS, *members.CONTROLS)
     assert {ROUNDS[planned_round(name).name].family for name in controlled} == {ROUNDS[name].family for name in ROUNDS}
 
 

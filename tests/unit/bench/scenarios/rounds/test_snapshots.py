@@ -1,0 +1,90 @@
+"""The rounds that test what a snapshot holds find their bugs, and keep within a system's limits."""
+
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from bench.backends.simulated.backend import SimulatedBackend
+from bench.backends.simulated.simulator import Simulator
+from bench.core.case import Case, PlannedRound, Rounds
+from bench.core.operations import Outcome, Request, Response
+from bench.core.verdict import Verdict, Visibility
+from bench.report.terminal import explain
+from bench.runs.runner import Run, run_case
+from bench.scenarios.rounds import ROUNDS
+from bench.workloads.key_value.requests import Put
+from tests.unit.bench.scenarios.rounds import snapshot_bugs
+from tests.unit.bench.scenarios.rounds.controls import COMPACTING
+
+pytestmark = pytest.mark.usefixtures("light_load")
+
+SETTINGS = replace(COMPACTING, node=replace(COMPACTING.node, snapshot_interval_s=60))
+SEEDS = range(3)
+
+
+def run_round(name: str, runs: Path, seed: int = 0, left_out: tuple[str, ...] = ()) -> Run:
+    nodes = max(3, ROUNDS[name].minimum)
+    body = Rounds(nodes=nodes, left_out=left_out, rounds=(PlannedRound(name, seed),))
+    case = Case(seed=seed, settings=SETTINGS, workload="keys", body=body)
+    return run_case(case, runs=runs, backend="simulated", visibility=Visibility.BLACK_BOX)
+
+
+@pytest.mark.parametrize("name", snapshot_bugs.CONTROLS)
+def test_the_round_finds_its_bug(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    bug = snapshot_bugs.CONTROLS[name]
+    bug.insert(monkeypatch)
+    assert any(run_round(name, tmp_path, seed).verdict is bug.verdict for seed in SEEDS)
+
+
+@pytest.mark.parametrize("name", snapshot_bugs.CONTROLS)
+def test_a_restart_under_load_misses_the_bug(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    snapshot_bugs.CONTROLS[name].insert(monkeypatch)
+    run = run_round("rolling_restart[kill]", tmp_path)
+    assert run.verdict is Verdict.VALID, explain(run.stored)
+
+
+@pytest.mark.parametrize("lacking", [("snapshot",), ("delete",), ("cas", "delete", "slow_disk", "local_reads")])
+@pytest.mark.parametrize("name", ["idle_restart[follower]", "requests_during_snapshot"])
+def test_a_system_gets_as_much_as_it_supports(name: str, lacking: tuple[str, ...], tmp_path: Path) -> None:
+    run = run_round(name, tmp_path, left_out=lacking)
+
+    assert run.verdict is Verdict.VALID, explain(run.stored)
+    assert run.coverage.preconditions_met
+    assert {op.request.function for op in run.stored.evidence().history}.isdisjoint(lacking)
+
+
+def largest_value(run: Run) -> int:
+    return max(len(op.request.value) for op in run.stored.evidence().history if isinstance(op.request, Put))
+
+
+def test_a_large_state_obeys_the_declared_limit_of_a_value(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(SimulatedBackend, "max_value_bytes", 50_000)
+
+    run = run_round("large_snapshot", tmp_path)
+
+    assert run.coverage.preconditions_met, explain(run.stored)
+    assert largest_value(run) == 50_000
+
+
+@pytest.mark.parametrize(("limit", "is_large"), [(20_000, True), (1000, False)])
+def test_a_system_is_not_blamed_for_refusing_large_values(
+    limit: int, is_large: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    call = Simulator.call
+
+    def refuse_large(self: Simulator, client: int, node: str, request: Request, done: Callable[..., None]) -> None:
+        if isinstance(request, Put) and len(request.value) > limit:
+            number = self.history.invoked(client, node, request, self.engine.now)
+            refused = self.history.completed(number, Response(Outcome.FAILED, "status 413"), self.engine.now)
+            self.engine.after(0, done, refused)
+        else:
+            call(self, client, node, request, done)
+
+    monkeypatch.setattr(Simulator, "call", refuse_large)
+
+    run = run_round("large_snapshot", tmp_path)
+
+    assert not run.verdict.is_failure, explain(run.stored)
+    assert bool(run.coverage.preconditions_met) == is_large
