@@ -820,6 +820,9 @@ class Cluster:
 
         Nothing fails if the condition never holds, and ``--timeout-scale`` does not apply. If the condition is
         required, use `wait_until`. The last poll is at the deadline, so a zero or negative duration polls once.
+
+        A poll that uses the `value` of a failed request has no result. Unless a later poll holds, the wait then raises
+        that UserError, because None would claim that the condition never held.
         """
         self.injector.keep_on_failure.run_deferred()
         backend = self.backend
@@ -828,12 +831,17 @@ class Cluster:
             while backend.clock.awake_s < deadline_s:  # In steps, because each notices the nodes that have exited.
                 backend.pass_time(min(self.now_s + MAX_POLL_S, deadline_s + backend.clock.stalled_s))
             return None
+        last_failure: FailedRequestError | None = None
         while True:
             polled_s = backend.clock.awake_s
-            with contextlib.suppress(FailedRequestError):
+            try:
                 if results := _poll(until):
                     return results[0]
+            except FailedRequestError as failure:
+                last_failure = failure
             if polled_s >= deadline_s:
+                if last_failure:
+                    raise last_failure
                 return None
             # Pause for longer after a slow poll, so that polling does not starve the nodes of CPU.
             pause_s = min(POLL_S + 2 * (backend.clock.awake_s - polled_s), MAX_POLL_S)
@@ -849,7 +857,7 @@ class Cluster:
         After `timeout_s`, raise a `WaitTimeoutError` with `what` and the nodes' statuses. The time counts from when
         restarted nodes should be up, and the timeout scale of the system and of the run multiplies it. For an exact
         limit, assert the result of `wait`. A node's crash ends the wait with NodeCrashedError, except in a round, which
-        restarts the node. A condition that uses the `value` of a failed request does not hold yet.
+        restarts the node. A poll that uses the `value` of a failed request is repeated, and a timeout then says so.
         """
         self.injector.keep_on_failure.run_deferred()
         timeout_s = self.default_timeout_s if timeout_s is None else timeout_s
@@ -857,7 +865,6 @@ class Cluster:
 
         def poll() -> list[T]:
             nonlocal last_failure
-            last_failure = None
             try:
                 return _poll(condition)
             except FailedRequestError as failure:
@@ -868,7 +875,7 @@ class Cluster:
             return self._wait_until(poll, what, timeout_s)[0]
         except WaitTimeoutError as error:
             if last_failure:
-                error.args = (f"{error}\n  the last request was {last_failure.operation!r}",)
+                error.args = (f"{error}\n  the condition could not always be evaluated: {last_failure}",)
             raise
 
     def _wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float) -> T:

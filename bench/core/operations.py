@@ -256,7 +256,7 @@ class WriteAttempt(NamedTuple):
 
 
 class FailedRequestError(UserError):
-    """A test used the result of a request that has failed. In a wait's condition, this means "not yet"."""
+    """A test used the result of a request that has failed. A wait polls its condition again."""
 
     def __init__(self, operation: Operation) -> None:
         super().__init__(f"cannot use the result of {operation!r}: the request did not succeed; test its `.ok` first")
@@ -331,7 +331,7 @@ class Operation(msgspec.Struct, frozen=True, gc=False):
         """The result as JSON, such as the value that a read returned, which is None for an absent key.
 
         Raises UserError unless the operation is `ok`, so no assertion about the value holds on a dead node. A wait
-        treats that error as a condition that does not hold yet.
+        polls again after that error, and reports it unless the condition comes to hold.
         """
         if not self.ok:
             raise FailedRequestError(self)

@@ -15,9 +15,10 @@ import msgspec
 
 from bench.core.evidence import Evidence
 from bench.core.history import merge_attempts
-from bench.core.operations import Access, Operation, Outcome, Request
+from bench.core.operations import Access, FailedRequestError, Operation, Outcome, Request
 from bench.core.verdict import Check, CheckResult
 from faults.arguments import convert_fields, converts_arguments
+from faults.errors import UserError
 
 OpGenerator = Generator[Request, Operation, None]
 """The requests of one client: a generator that yields a request, and is sent its completed `Operation`.
@@ -224,6 +225,8 @@ class ClientState:
             self._next = self._generator.send(operation)
         except StopIteration:
             self._next = None
+        except FailedRequestError as error:  # A wait would poll again after this class, but the client has ended.
+            raise UserError(str(error)).with_traceback(error.__traceback__) from None
 
     def switch_node(self) -> None:
         self.node = next(self._nodes)

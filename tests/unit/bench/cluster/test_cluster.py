@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from bench.api import Put, SlowDisk
+from bench.api import Get, Put, SlowDisk
 from bench.backends.simulated.backend import SimulatedBackend, SimulatedCluster
 from bench.cluster.cluster import Cluster
 from bench.cluster.recovery.convergence import has_converged
@@ -18,6 +18,7 @@ from bench.core.errors import NoSuchNodeError, ViolationError, WaitTimeoutError
 from bench.core.operations import Operation, Transfer
 from bench.core.status import NodeStatus, leader_among, members_of
 from bench.core.timeline import Killed, Remark, Started, select
+from bench.core.workload import OpGenerator
 from faults.cuts import between
 from faults.errors import UserError
 from faults.kinds import ClockDrift, Kill
@@ -331,11 +332,30 @@ def test_a_failed_request_has_no_result(result: str) -> None:
 def test_a_wait_continues_after_a_failed_read() -> None:
     with SimulatedCluster(plan(3)) as cluster:
         client = cluster.client(cluster.kill("n3"))
-        assert not cluster.wait(1, until=lambda: client.get("price").value is not None)
-        with pytest.raises(UserError, match=r"(?s)timed out.*the last request was .* to n3"):
+        with pytest.raises(WaitTimeoutError, match=r"(?s)could not always be evaluated.* to n3.*test its `\.ok`"):
             cluster.wait_until(lambda: client.get("price").value is None, timeout_s=1)
         cluster.start("n3", wait=False)
         cluster.wait_until(lambda: client.get("price").value is None)
+
+
+def test_a_wait_does_not_deny_a_condition_that_it_could_not_always_evaluate() -> None:
+    with SimulatedCluster(plan(3)) as cluster:
+        client = cluster.client(cluster.kill("n3"))
+        cluster.start("n3", wait=False)
+        with pytest.raises(UserError, match=r"test its `\.ok`"):
+            cluster.wait(5, until=lambda: client.get("price").value == "12")
+        assert cluster.wait(1, until=lambda: client.get("price").value == "12") is None
+
+
+def test_a_wait_does_not_swallow_the_error_that_has_ended_a_client() -> None:
+    def careless() -> OpGenerator:
+        read = yield Get("price")
+        yield Put("copy", read.value)
+
+    with SimulatedCluster(plan(3)) as cluster:
+        cluster.start_clients([careless()], nodes=[cluster.kill("n3")])
+        with pytest.raises(UserError, match=r"^cannot use the result of .*get"):
+            cluster.wait_until(lambda: cluster.client("n1").get("price").value == "12")
 
 
 def test_retried_requests_give_up_after_their_timeout() -> None:
