@@ -267,7 +267,7 @@ def _to_tuple(convert_item: Converter, value: Any) -> tuple[object, ...]:
 def _to_named_tuple(cls: Any, value: object) -> object:
     converters = _field_converters(cls)
     if not isinstance(value, tuple | list) or len(value) != len(converters):
-        raise _MismatchError(f"{cls.__name__}({', '.join(converters)})")
+        raise _MismatchError(TYPE_PHRASES.get(cls, f"{cls.__name__}({', '.join(converters)})"))
     fields = [converter(field) for converter, field in zip(converters.values(), value, strict=True)]
     return cls(*fields)
 

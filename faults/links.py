@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import NamedTuple
 
-from faults.arguments import convert_fields, converts_arguments
+from faults.arguments import TYPE_PHRASES, convert_fields, converts_arguments
 
 CLIENT = "client"
 """The endpoint of the bench's own clients, and of all others that connect to `Cluster.client_address`.
@@ -57,6 +57,10 @@ class Link(NamedTuple):
     def renamed(self, rename: Callable[[str], str]) -> Link:
         """Return the link with `rename` applied to each end except `CLIENT`."""
         return Link(*(end if end == CLIENT else rename(end) for end in self))
+
+
+# A user who gives two names usually wants both directions.
+TYPE_PHRASES[Link] = "cuts.between(a, b) for both directions, or Link(source, target) for one"
 
 
 @dataclass(frozen=True)
