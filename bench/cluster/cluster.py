@@ -9,7 +9,6 @@ import random
 import threading
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
-from dataclasses import replace
 from datetime import timedelta
 from pathlib import PurePath
 from typing import Annotated, Any, Final, Self, TypeVar
@@ -32,7 +31,7 @@ from bench.cluster.restarts import await_restarted
 from bench.core.capabilities import CAPABILITIES
 from bench.core.errors import NoSuchNodeError, WaitTimeoutError
 from bench.core.operations import Access, FailedRequestError, Invoke, Operation, Request, Transfer
-from bench.core.status import NodeStatus, ReportedRole, elected_leader, leader_among
+from bench.core.status import NodeStatus, elected_leader, leader_among
 from bench.core.text.phrases import describe_blockers
 from bench.core.timeline import KeysShared, RecordingBegan, Remark
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
@@ -206,11 +205,11 @@ class Cluster:
 
         In a sharded system, it has the node's role for `key`.
         """
-        return _with_checked_role(self.backend.status(self.resolve(node, key), key))
+        return self.backend.status(self.resolve(node, key), key)
 
     def statuses(self) -> dict[str, NodeStatus | None]:
         """Return the `status` of every node, by name."""
-        return {node: _with_checked_role(status) for node, status in self.backend.statuses().items()}
+        return self.backend.statuses()
 
     def leader(self, *, key: str = "") -> str | None:
         """Return the name of the node that claims to lead now, or None, without waiting.
@@ -223,8 +222,8 @@ class Cluster:
     def role(self, node: str) -> str | None:
         """Return the role that `node` reports, or None if it does not respond.
 
-        The roles are ``"Leader"``, ``"Follower"``, ``"Candidate"`` and ``"Unknown"``. A comparison with ``"leader"``
-        raises UserError.
+        The roles are spelt ``"Leader"``, ``"Follower"``, ``"Candidate"`` and ``"Unknown"``. If the system config reads
+        a `role`, the node's own word appears with only its first letter in upper case, such as ``"Learner"``.
         """
         status = self.status(node)
         return status.role if status else None
@@ -676,6 +675,8 @@ class Cluster:
             with cluster.run_clients("register", clients=5):
                 cluster.wait_for_writes(30)
 
+        The `readers` stop too, but are not awaited: a read on a paused node stays open, and is checked once it returns.
+
         `start_clients` says what the clients send, and returns the block's value. "register" needs compare-and-set.
         """
         return self.injector.must_enter(self._running_clients(workload, **options), "run_clients started no client")
@@ -1086,10 +1087,6 @@ class Cluster:
             return sum(write.invoked_s >= since_s and write.node in nodes for write in writes) >= count
 
         return is_written
-
-
-def _with_checked_role(status: NodeStatus | None) -> NodeStatus | None:
-    return replace(status, role=ReportedRole(status.role)) if status else None
 
 
 def _poll(condition: Callable[[], T | None]) -> list[T]:

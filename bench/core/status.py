@@ -5,28 +5,11 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from bench.core.timeline import Status, View
-from faults.errors import UserError
 from faults.phrases import in_term, listed
 
 DEFAULT_KEY = "x"
 """In a sharded system, the key whose leader is "the leader" unless a call names another."""
 UNKNOWN_ROLE = "Unknown"
-
-
-class ReportedRole(str):
-    """A role as a test gets it. A comparison with a spelling that never matches, such as "leader", raises UserError."""
-
-    __slots__ = ()
-
-    def __eq__(self, other: object) -> bool:
-        if isinstance(other, str) and other != other.capitalize():
-            raise UserError(f"cannot compare a role with {other!r}: they are never equal; write {other.capitalize()!r}")
-        return super().__eq__(other)
-
-    def __ne__(self, other: object) -> bool:
-        return not self == other
-
-    __hash__ = str.__hash__
 
 
 @dataclass(frozen=True, repr=False)

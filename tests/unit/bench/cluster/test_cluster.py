@@ -386,3 +386,8 @@ def test_an_fsync_waits_until_the_last_slow_disk_has_healed() -> None:
                 cluster.wait(0.1)
             assert cluster.wait(0.1, until=response) is None
         assert cluster.wait_until(response, "the write ends", 0.1).ok
+
+
+def test_a_role_is_a_plain_string() -> None:
+    with SimulatedCluster(plan(1)) as cluster:
+        assert type(cluster.role(cluster.wait_for_leader())) is str
