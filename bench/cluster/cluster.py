@@ -95,8 +95,8 @@ class Cluster:
     * In a sharded system, each key has its own leader. ``"leader"`` is that of the key ``x``, and
       ``wait_for_leader(key=...)`` returns that of another.
     * An argument is converted to its type, such as ``"hold"`` to `Mode.HOLD`, or refused with a UserError.
-    * A method that waits raises `WaitTimeoutError` after `timeout_s` seconds, which ``--timeout-scale`` multiplies. The
-      default is 20 s or ten election timeouts, whichever is longer, and in a round long enough to prove an outage.
+    * A method that waits raises `WaitTimeoutError` after `timeout_s` seconds. The default is 20 s or ten election
+      timeouts, whichever is longer, and in a round long enough to prove an outage. `wait_until` says what extends it.
       Time during which the host machine stalls does not count.
     * A method that acts "until the block ends" needs a ``with`` statement. Without one, the test fails when it ends.
     * Faults can overlap, and end independently. The end of the test or round heals all that are left.
@@ -130,6 +130,8 @@ class Cluster:
         self.network = Network(backend, self.injector)
         ten_elections_s = 10 * self.plan.settings.node.election_timeout_s
         self.default_timeout_s: Final = default_timeout_s or max(DEFAULT_TIMEOUT_S, ten_elections_s)
+        self.stated_timeout_scale: float | None = None
+        """In a test, the only factor on a limit that it states. None if those get the allowances of the default."""
         self.background_clients: list[ClientGroup] = []
         self.retried_calls: list[RetriedCall] = []
         self._exits = contextlib.ExitStack()
@@ -471,7 +473,7 @@ class Cluster:
 
         `among` names the nodes from which the leader must come, such as one side of a partition. If the system reports
         no leader, each node is tried. For one attempt on one node, use ``client(node).put``. No attempt begins after
-        `timeout_s`, but the last one may wait that long for a leader, and then for its response.
+        `timeout_s`. The last one is awaited, and in a test a late response raises `WaitTimeoutError` too.
         """
         what = f"the cluster acknowledges {key} = {value}"
         return self._retry_on_leader(
@@ -541,11 +543,17 @@ class Cluster:
             operation = send(self.client(node))
             return [operation] if operation.is_final else []
 
+        since_s = self.backend.clock.awake_s
         self.retried_calls.append(call)
         try:
-            return self.wait_until(attempt, what, timeout_s)[0]
+            (operation,) = self.wait_until(attempt, what, timeout_s)
         finally:
             self.retried_calls.remove(call)
+        took_s = self.backend.clock.awake_s - since_s
+        limit_s = self._exact_limit_s(timeout_s)
+        if limit_s is not None and took_s > limit_s:  # The last attempt began in time, and waited for its response.
+            raise WaitTimeoutError(f"timed out after {limit_s:g} s waiting until: {what}; it took {took_s:.1f} s")
+        return operation
 
     def _resolve_among(self, among: Collection[str] | None, key: str = "") -> Sequence[str]:
         if among is None:
@@ -689,7 +697,7 @@ class Cluster:
         finally:
             group.stop()
             timeout_s = self.plan.settings.client_timeout_s + DEFAULT_TIMEOUT_S
-            self.wait_until(lambda: group.idle, "the clients' last responses", timeout_s)
+            self._wait_until(lambda: group.idle, "the clients' last responses", timeout_s)
 
     def _generators_of(self, name: str, clients: int, *, retries: bool) -> list[OpGenerator]:
         workload = find_workload(name, self.backend)
@@ -855,13 +863,15 @@ class Cluster:
 
             cluster.wait_until(lambda: cluster.caught_up("n3"), "n3 has caught up")
 
-        After `timeout_s`, raise a `WaitTimeoutError` with `what` and the nodes' statuses. The time counts from when
-        restarted nodes should be up, and the timeout scale of the system and of the run multiplies it. For an exact
-        limit, assert the result of `wait`. A node's crash ends the wait with NodeCrashedError, except in a round, which
-        restarts the node. A poll that uses the `value` of a failed request is repeated, and a timeout then says so.
+        After `timeout_s`, raise a `WaitTimeoutError` with `what` and the nodes' statuses. A limit that a test states is
+        exact: only the test's own timeout scale, or that of ``--cluster-timeout-scale``, multiplies it. The default
+        limit, and any limit in a round, also has the scale of the system config, and counts from when restarted nodes
+        and healed links should be up.
+
+        A node's crash ends the wait with NodeCrashedError, except in a round, which restarts the node. A poll that uses
+        the `value` of a failed request is repeated, and a timeout then says so.
         """
         self.injector.keep_on_failure.run_deferred()
-        timeout_s = self.default_timeout_s if timeout_s is None else timeout_s
         last_failure: FailedRequestError | None = None
 
         def poll() -> list[T]:
@@ -873,11 +883,19 @@ class Cluster:
                 return []
 
         try:
-            return self._wait_until(poll, what, timeout_s)[0]
+            if (exact_s := self._exact_limit_s(timeout_s)) is not None:
+                return self.backend.wait_until(poll, what, exact_s, is_exact=True)[0]
+            return self._wait_until(poll, what, self.default_timeout_s if timeout_s is None else timeout_s)[0]
         except WaitTimeoutError as error:
             if last_failure:
                 error.args = (f"{error}\n  the condition could not always be evaluated: {last_failure}",)
             raise
+
+    def _exact_limit_s(self, timeout_s: float | None) -> float | None:
+        """Return the limit that a test has stated, or None for a wait that gets the backend's allowances."""
+        if timeout_s is None or self.stated_timeout_scale is None:
+            return None
+        return timeout_s * self.stated_timeout_scale
 
     def _wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float) -> T:
         return self.backend.wait_until(condition, what, timeout_s)
@@ -992,8 +1010,8 @@ class Cluster:
     def _late_probes(self, timeout_s: float | None) -> Probes:
         """Return a sender of writes that prompt an idle cluster to make progress, first due at half of `timeout_s`."""
         probes = Probes(self.backend, default_workload(self.backend) if self.supports("single_writes") else None)
-        timeout_s = self.default_timeout_s if timeout_s is None else timeout_s
-        probes.postpone(timeout_s * self.plan.settings.wait_factor / 2)
+        scaled_s = (self.default_timeout_s if timeout_s is None else timeout_s) * self.plan.settings.wait_factor
+        probes.postpone((self._exact_limit_s(timeout_s) or scaled_s) / 2)
         return probes
 
     def _is_majority_running(self) -> bool:

@@ -227,6 +227,7 @@ class Session:
         self._backend.diagnoses = spec.diagnose and not keeps_faults
         if spec.manifest.kind is RunKind.TEST:
             self._cluster.injector.hit_wait_s = HIT_WAIT_S * self._cluster.plan.settings.wait_factor
+            self._cluster.stated_timeout_scale = max(1, spec.stated_timeout_scale)
 
     def _new_cluster(self) -> Cluster:
         spec = self._spec

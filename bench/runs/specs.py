@@ -100,6 +100,8 @@ class RunSpec:
     """A result for each check and fault that this run omits."""
     limit_s: float = LIMIT_S
     """The time limit of the test, in real seconds."""
+    stated_timeout_scale: float = 1.0
+    """The timeout scale that the user has chosen for this run, as opposed to that of the system config."""
     start: Literal["ready", "deferred", "manual"] = "ready"
     """Who starts the nodes: the bench ("ready"), or the test ("deferred"). With "manual", it also sets them up."""
     has_recovery_phase: bool = True
@@ -167,7 +169,8 @@ def spec_of(
     dropped = [checking.name_of(check) for check in TRACE_CHECKS if check not in spec.checks]
     skipped = tuple(CheckResult(name, Verdict.SKIPPED, str(definition.why_unsupported("traces"))) for name in dropped)
     spec = replace(spec, start="ready" if required.start else "deferred")
-    return replace(spec, needs=required.needs, skipped=skipped)
+    stated_scale = required.timeout_scale or (required.settings or Settings()).timeout_scale
+    return replace(spec, needs=required.needs, skipped=skipped, stated_timeout_scale=stated_scale)
 
 
 def _new_spec(

@@ -18,7 +18,7 @@ def test_consul_old_snapshot(cluster: LiveCluster) -> None:
     leader = cluster.put("x", "0")
     follower = cluster.kill(cluster.followers(leader)[0])
     _write_and_compact(cluster, leader)
-    cluster.wait_until(lambda: follower not in cluster.members(), f"Consul removes {follower}", timeout_s=60)
+    cluster.wait_until(lambda: follower not in cluster.members(), f"Consul removes {follower}", timeout_s=120)
 
     def failed_attempts() -> int:
         return cluster.backend.recording.log.read_text().count("failed to send snapshot")
@@ -29,7 +29,7 @@ def test_consul_old_snapshot(cluster: LiveCluster) -> None:
     cluster.wait_until(lambda: cluster.client(follower).put("x", "1").ok, f"{follower} is back")
     _write_and_compact(cluster, follower)
     with contextlib.suppress(WaitTimeoutError):
-        cluster.wait_until(lambda: not cluster.is_running(follower), f"{follower} panics", timeout_s=15)
+        cluster.wait_until(lambda: not cluster.is_running(follower), f"{follower} panics", timeout_s=30)
 
 
 def _write_and_compact(cluster: LiveCluster, node: str) -> None:

@@ -18,4 +18,4 @@ def test_dqlite_retry(cluster: Cluster) -> None:
         cluster.read_newest("x", among=others)
         cluster.put("x", "2", among=others)
     with contextlib.suppress(WaitTimeoutError):
-        cluster.wait_until(lambda: cluster.read_newest("x") == "1", "the old leader repeats its write", timeout_s=10)
+        cluster.wait_until(lambda: cluster.read_newest("x") == "1", "the old leader repeats its write", timeout_s=30)

@@ -171,8 +171,12 @@ class ModelBackend(Backend):
         self.engine.run(max(until_s - self._stalled_s, self.engine.now + TICK_S))
         self.fail_fast.raise_if_stopping()
 
-    def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
+    def wait_until(
+        self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0, *, is_exact: bool = False
+    ) -> T:
         deadline_s = self.deadline_s(timeout_s * self.plan.settings.wait_factor)
+        if is_exact:
+            deadline_s = self.clock.awake_s + timeout_s
         while not (result := condition()):
             if self.clock.awake_s > deadline_s:
                 raise WaitTimeoutError(f"timed out waiting until: {what}")

@@ -403,7 +403,9 @@ class LiveBackend(Backend):
         self.processes.reap()
         self.fail_fast.raise_if_stopping()
 
-    def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
+    def wait_until(
+        self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0, *, is_exact: bool = False
+    ) -> T:
         def describe_nodes() -> str:
             states = {name: self.status(name) or node.describe_unresponsive() for name, node in self._nodes.items()}
             states |= {name: application.describe() for name, application in self.processes.applications.items()}
@@ -419,8 +421,9 @@ class LiveBackend(Backend):
                 raise DidNotStartError(mistake)
             return result
 
-        return_s = round(self.deadline_s(0) - self.clock.awake_s)  # The time that nodes and links still need to return.
-        timeout_s = timeout_s * self.plan.settings.wait_factor + return_s
+        if not is_exact:
+            return_s = round(self.deadline_s(0) - self.clock.awake_s)  # The time that nodes and links still need.
+            timeout_s = timeout_s * self.plan.settings.wait_factor + return_s
         return wait_until(poll, what, timeout_s, describe=describe_nodes)
 
     # The first start

@@ -194,11 +194,14 @@ class SimulatedBackend(Backend):
             with self.processes.running_nodes():
                 return self.simulator.engine.run(until_s)
 
-    def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
+    def wait_until(
+        self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0, *, is_exact: bool = False
+    ) -> T:
         self._require_own_thread()
         simulator = self.simulator
         engine = simulator.engine
-        timeout_s *= self.plan.settings.wait_factor
+        if not is_exact:
+            timeout_s *= self.plan.settings.wait_factor
         deadline_s = engine.now + timeout_s
         while True:
             simulator.changed = False

@@ -265,8 +265,13 @@ class Backend(Mechanisms, abc.ABC):
         """Let the cluster run until `now_s` reaches `until_s`."""
 
     @abc.abstractmethod
-    def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
-        """Poll `condition`, and return its first truthy value. On timeout, raises WaitTimeoutError naming `what`."""
+    def wait_until(
+        self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0, *, is_exact: bool = False
+    ) -> T:
+        """Poll `condition`, and return its first truthy value. On timeout, raises WaitTimeoutError naming `what`.
+
+        Unless `is_exact`, the timeout scale multiplies `timeout_s`, which counts as in `deadline_s`.
+        """
 
     @abc.abstractmethod
     def repeating(self, interval_s: float, action: Callable[[], None]) -> AbstractContextManager[None]:

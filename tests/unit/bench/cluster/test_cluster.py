@@ -21,7 +21,7 @@ from bench.core.timeline import Killed, Remark, Started, select
 from bench.core.workload import OpGenerator
 from faults.cuts import between
 from faults.errors import UserError
-from faults.kinds import ClockDrift, Kill
+from faults.kinds import ClockDrift, Delay, Kill
 from faults.links import CLIENT, Link
 from tests.plans import plan
 
@@ -391,3 +391,14 @@ def test_an_fsync_waits_until_the_last_slow_disk_has_healed() -> None:
 def test_a_role_is_a_plain_string() -> None:
     with SimulatedCluster(plan(1)) as cluster:
         assert type(cluster.role(cluster.wait_for_leader())) is str
+
+
+@pytest.mark.parametrize(("timeout_s", "is_late"), [(1, True), (5, False)])
+def test_a_response_after_a_stated_limit_is_a_timeout(timeout_s: float, is_late: bool) -> None:
+    with SimulatedCluster(plan(1)) as cluster, ExitStack() as expectations:
+        cluster.stated_timeout_scale = 1
+        cluster.put("price", "10")
+        cluster.begin(Delay(links=(Link("n1", CLIENT),), latency_ms=2000))
+        if is_late:
+            expectations.enter_context(pytest.raises(WaitTimeoutError, match="it took 2"))
+        cluster.put("price", "12", timeout_s=timeout_s)
