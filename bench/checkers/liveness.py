@@ -20,7 +20,7 @@ from typing import NamedTuple
 from bench.checkers.availability import MAX_RETRY_DELAY_S, write_gaps
 from bench.checkers.followers import leaders_between
 from bench.checkers.majorities import ROUND_TRIPS, Majority, is_hung, majorities, small_latencies
-from bench.checkers.notes import causes_since_s, recent_faults, with_expected_advice
+from bench.checkers.notes import causes_since_s, recent_faults, with_advice_on_copy, with_expected_advice
 from bench.checkers.traces.leaderships import leaderships
 from bench.checkers.waivers import Outage, waive
 from bench.core.analysis.backoff import backoff_periods
@@ -31,6 +31,7 @@ from bench.core.case import Settings
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
 from bench.core.operations import Access, Operation, Outcome
+from bench.core.text import phrases
 from bench.core.timeline import (
     BareMajority,
     BenchStalled,
@@ -287,6 +288,8 @@ def _outage_of_recovery(ended: RecoveryFinished, stall: Stall, evidence: Evidenc
     signature = SPLIT_VIEWS if stall.is_about_views else FailureSignature("no recovery")
     result = CheckResult(RECOVERY, Verdict.OUTAGE, f"{phrase}: {stall.reason}", stall.at_s, stall.details, rule=kind)
     result = replace(result, nodes=stall.nodes, since_s=ended.since_s, until_s=ended.at_s, signature=signature)
+    if stall.is_about_copy:
+        result = with_advice_on_copy(result, evidence)
     served_s = {op.node: op.completed_s for op in evidence.history if op.ok and op.completed_s <= stall.at_s}
     silent = [node for node in stall.nodes if served_s.get(node, math.inf) < ended.since_s]
     if silent:  # A round may have waited for these nodes long before the recovery phase.
@@ -420,8 +423,7 @@ def _describe_responses(requests: Sequence[Operation], due_s: float, evidence: E
         if op.is_final:
             successes[f"{op.request.function}: ok"] += 1
         else:
-            error = ": ".join(filter(None, (op.reason, op.response.message)))
-            failures[f"{op.request.function}: {DURATION.sub('', error)}"] += 1
+            failures[f"{op.request.function}: {DURATION.sub('', phrases.error(op.response))}"] += 1
     responses = [*failures.most_common(), *successes.most_common()][:MAX_RESPONSES]
     return [f"requests to {node}{role} until the deadline", *(f"{count:7} x {text}" for text, count in responses)]
 

@@ -56,6 +56,10 @@ HUNG_MARGIN_S = 2.0
 MAX_NOTES_OF_A_KIND = 3
 MAX_OTHER_ANOMALIES = 2
 HOLD_NOTE = "a cut in the mode `hold` is not a partition: the stalled proxy still accepts connections and data"
+COPY_MAY_DIFFER = (
+    'if that node is a witness, caches its reads or has versions of its own, add unsupported = ["local_reads"] to the '
+    "system config; if its copy is only late, raise timeout_scale there"
+)
 PROTOCOL_ANOMALIES = (
     Anomaly.TWO_LEADERS,
     Anomaly.DECREASING_TERM,
@@ -114,6 +118,13 @@ def with_expected_advice(result: CheckResult, evidence: Evidence, *entries: Expe
         return result
     line = f"if this is by design, add to the system config: expected = [{', '.join(map(str, entries))}]"
     return replace(result, advice=(*result.advice, line))
+
+
+def with_advice_on_copy(result: CheckResult, evidence: Evidence) -> CheckResult:
+    """Return a failure of a node's own copy with the settings for a system whose copies may differ by design."""
+    if evidence.guarantees.get("by_design") == "nothing-else":
+        return result
+    return replace(result, advice=(*result.advice, COPY_MAY_DIFFER))
 
 
 def with_secondary_outage(results: Sequence[CheckResult], evidence: Evidence) -> list[CheckResult]:

@@ -484,6 +484,8 @@ class ReplicasCompared(Record, frozen=True):
     nodes: tuple[str, ...]
     skipped: tuple[tuple[str, str], ...] = ()
     """Each node that could not be compared, with the reason."""
+    config_mistake: str = ""
+    """Why the system config's local read must be wrong, if it is."""
 
 
 class Converged(Record, frozen=True):
@@ -588,6 +590,8 @@ class Stall(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     details: tuple[str, ...] = ()
     is_about_views: bool = False
     """Whether the only problem was that the nodes disagreed about the members or the leader."""
+    is_about_copy: bool = False
+    """Whether the only problem was that a node's own copy stayed behind."""
 
 
 class StallOutcome(StrEnum):

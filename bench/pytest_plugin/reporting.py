@@ -9,6 +9,7 @@ from dataclasses import replace
 import pytest
 
 from bench.checkers.fault_coverage import EFFECT_OF_FAULT, bypass_reason
+from bench.cluster.recovery.checklist import NO_LOCAL_READS
 from bench.core.evidence import Evidence
 from bench.core.verdict import CheckResult, Verdict, distinct_violations
 from bench.pytest_plugin.options import OPTIONS
@@ -54,6 +55,9 @@ def attach(
     for found in run.results:
         if found.check == EFFECT_OF_FAULT:
             item.user_properties.append(("cluster_note", f"{found.check} was not checked: {found.reason}"))
+        if found.rule == NO_LOCAL_READS and not verdict.exit_status:
+            _, _, why = found.reason.partition(": ")  # Without the nodes, so that all tests share one line.
+            item.user_properties.append(("cluster_note", f"the nodes' own copies were not compared: {why}"))
     if verdict.exit_status:
         stored = run.stored
         view = RunView(stored, evidence(), run.results, stored.case(), list(read_log(stored)))

@@ -17,6 +17,7 @@ from bench import option_prefix
 from bench.backends.live.backend import LiveCluster
 from bench.backends.live.watchdog import out_of_descriptors
 from bench.checkers.fault_coverage import REAL_PARTITIONS
+from bench.cluster.recovery.checklist import COPY_LEFT_OUT
 from bench.core.case import PROFILES
 from bench.core.errors import UnsupportedError
 from bench.core.evidence import Evidence
@@ -417,6 +418,9 @@ def report(item: pytest.Item, run: Run, evidence: Callable[[], Evidence], *, may
             warnings.warn(result.reason, stacklevel=1)
     if may_fail:
         _fail_or_warn(decisive, run.folder)
+        for result in run.results:
+            if result.rule == COPY_LEFT_OUT:
+                warnings.warn(f"a node's own copy was not compared: {result.reason}", stacklevel=1)
 
 
 def _fail_or_warn(result: CheckResult, folder: Path) -> None:

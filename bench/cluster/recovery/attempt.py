@@ -41,7 +41,7 @@ REJOIN_INTERVAL_S = 1.0
 MAX_READERS = 8
 TIMED_READS = 5
 """The reads per node that locate an unreported leader. The first opens a connection, and others may be delayed."""
-OPTIONAL_CAPABILITIES = ("leader", "members", "one_leader", "identical_nodes", "pause", *RESTART_OF_ALL)
+OPTIONAL_CAPABILITIES = ("leader", "members", "one_leader", "identical_nodes", "local_reads", "pause", *RESTART_OF_ALL)
 """The capabilities on which the recovery checks depend."""
 
 
@@ -363,7 +363,7 @@ class RecoveryAttempt:
             return
         comparison = ReplicaComparison(self._backend, checklist, self._read_keys, self._write, self._timeout_s)
         for node, problem in comparison.run().items():
-            raise self._stall(problem, [node])
+            raise StallError(msgspec.structs.replace(self._stall(problem, [node]).stall, is_about_copy=True))
         self._deadline_s = max(self._deadline_s, self._backend.deadline_s(self._timeout_s))
 
     def _consume(self, subjects: Sequence[str], checklist: RecoveryChecklist) -> None:

@@ -37,6 +37,9 @@ from faults.phrases import counted, listed
 
 CHECK = "recovery_checks_pass"
 CLUSTER = "the cluster"
+NO_LOCAL_READS = "no local reads"
+COPY_LEFT_OUT = "copy left out"
+"""The `rule` of a skipped comparison: the system has no local reads, or a node refused them or kept differing."""
 RESTART_OF_ALL = ("kill", "restart", "full_restart")
 """The capabilities required to kill and restart the whole cluster."""
 BROKEN_AFTER_OWN_ERRORS = 3
@@ -595,16 +598,22 @@ def recovery_checks_pass(evidence: Evidence) -> list[CheckResult]:
     rows = recovery_checks(evidence)
     if not rows:
         return []
+    *_, began = evidence.records(RecoveryBegan)
     *_, ended = evidence.records(RecoveryFinished)
+    mistakes = [
+        record.config_mistake for record in evidence.records(timeline.ReplicasCompared) if record.config_mistake
+    ]
     refused = _in_state(rows, CheckState.REFUSED)
     inconclusive = _in_state(rows, CheckState.INCONCLUSIVE)
     skipped = _in_state(rows, CheckState.SKIPPED, CheckState.OMITTED)
 
-    if reason := _why_undecidable(ended):
+    if mistakes:
+        result = CheckResult(CHECK, Verdict.ERROR, mistakes[0])
+    elif reason := _why_undecidable(ended):
         result = CheckResult(CHECK, Verdict.UNKNOWN, reason)
     elif ended.stall and (refused or inconclusive):
         if service_recovers(evidence).verdict is Verdict.OUTAGE:  # That result has the row, and the outage's length.
-            return list(_skipped(skipped))
+            return list(_skipped(skipped, began))
         # The stall is waived or unproven, but a run that ends with unchecked members has not earned VALID.
         reason = f"{summarize(refused or inconclusive)}; this stall may be by design, but some members were not checked"
         result = CheckResult(CHECK, Verdict.ERROR, reason)
@@ -618,7 +627,7 @@ def recovery_checks_pass(evidence: Evidence) -> list[CheckResult]:
         result = CheckResult(CHECK, Verdict.UNKNOWN, f"{summarize(unchanged)}; {LIST_LIVE_MEMBERS}")
     else:
         result = _valid_result(rows, len(skipped))
-    return [result, *_skipped(skipped)]
+    return [result, *_skipped(skipped, began)]
 
 
 def _in_state(rows: Sequence[ChecklistRow], *states: CheckState) -> list[ChecklistRow]:
@@ -661,9 +670,12 @@ def summarize(rows: Sequence[ChecklistRow]) -> str:
     return f"{CLUSTER if CLUSTER in subjects else listed(list(subjects))} {rows[0].detail}"
 
 
-def _skipped(rows: Sequence[ChecklistRow]) -> Iterator[CheckResult]:
+def _skipped(rows: Sequence[ChecklistRow], began: RecoveryBegan) -> Iterator[CheckResult]:
     groups: dict[tuple[RecoveryCheck, str], list[str]] = defaultdict(list)
     for row in rows:
         groups[row.check, row.detail].append(row.subject)
     for (check, detail), subjects in groups.items():
-        yield CheckResult(f"recovery check '{check}'", Verdict.SKIPPED, f"{listed(subjects)}: {detail}")
+        result = CheckResult(f"recovery check '{check}'", Verdict.SKIPPED, f"{listed(subjects)}: {detail}")
+        if check is RecoveryCheck.COPY:
+            result = replace(result, rule=NO_LOCAL_READS if "local_reads" in began.lacks else COPY_LEFT_OUT)
+        yield result

@@ -14,12 +14,13 @@ from bench.checkers.liveness import settling_s
 from bench.cluster.backend.protocol import Backend
 from bench.cluster.recovery.checklist import RecoveryChecklist
 from bench.core.operations import Access, Operation, Request
+from bench.core.text import phrases
 from bench.core.timeline import Converged, ReplicasCompared
 from bench.core.verdict import Verdict
 from bench.workloads.key_value.durability import acknowledged_writes_survive, batch_reads, have_same_state
 from bench.workloads.key_value.requests import Freshness, Get, GetAll, split_by_key
 from bench.workloads.key_value.unrecorded import without_shared_keys, without_uncheckable_reads
-from faults.phrases import counted
+from faults.phrases import counted, listed
 
 POLL_S = 0.05
 WRITES_WHILE_SETTLING = 20
@@ -28,8 +29,14 @@ WATCHED_KEYS = 8
 """The differing keys that are read at every poll. The others are read again once these agree."""
 MAX_VERSIONS = 500
 """The limit for keys that are read singly beside a batch read, which returns no versions."""
+REFUSAL_SHARE = 0.3
+"""The share of the settling time for which a refused read is repeated. A node may refuse while it catches up."""
 ALREADY_INVALID = "the run was already INVALID"
 PARTIAL_COPY = 'stores only some of the new keys; if the system has no leader, add unsupported = ["leader"]'
+
+FIX_LOCAL_READ = (
+    'correct the local read in {system}, such as `local_path` in [get], or add unsupported = ["local_reads"]'
+)
 
 
 class ReplicaComparison:
@@ -60,6 +67,8 @@ class ReplicaComparison:
         self._keys: dict[str, None] = {}
         self._new_keys: list[str] = []
         self._skipped: dict[str, str] = {}
+        self._refusing: set[str] = set()
+        """The nodes that have kept refusing a local read. Their further refusals are not waited out."""
         self._note_reads(checklist.reads)
 
     def run(self) -> dict[str, str]:
@@ -68,12 +77,18 @@ class ReplicaComparison:
         since_s = backend.now_s
         nodes = self._checklist.replicas
         stuck = {}
+        mistake = ""
         if backend.supports("local_reads"):
             stuck = self._compare(nodes)
+            mistake = self._config_mistake(nodes)
         else:
             self._skipped = dict.fromkeys(nodes, backend.why_unsupported("local_reads") or "the case leaves that out")
+        if mistake:
+            stuck = {}
+            self._skipped = dict.fromkeys(nodes, "showed none of the keys")
         compared = tuple(node for node in nodes if node not in self._skipped and node not in stuck)
-        backend.timeline.record(ReplicasCompared(backend.now_s, since_s, compared, tuple(self._skipped.items())))
+        skipped = tuple(self._skipped.items())
+        backend.timeline.record(ReplicasCompared(backend.now_s, since_s, compared, skipped, mistake))
         return stuck
 
     def _compare(self, nodes: Sequence[str]) -> dict[str, str]:
@@ -87,22 +102,51 @@ class ReplicaComparison:
                 return {node: problem}
         return {}
 
+    def _config_mistake(self, nodes: Sequence[str]) -> str:
+        """Describe a kind of local read that has never returned a value on any node, or return "".
+
+        A node may lose its copy, but the cluster cannot serve keys that no node has. Such a read asks the wrong thing.
+        """
+        history = self._backend.history
+        stored = [key for key, read in self._of_cluster.items() if read.value][-WATCHED_KEYS:]
+
+        def last_of_useless_kind() -> Operation | None:
+            reads = [op for op in history if op.request.access is Access.STALE_READ]
+            working = {op.request.function for op in reads if op.ok and op.value}
+            useless = [op for op in reads if op.request.function not in working]
+            return next((op for op in reversed(useless) if set(stored).intersection(op.request.objects)), None)
+
+        if last_of_useless_kind() is None:
+            return ""
+        self._read(dict.fromkeys(nodes, self._local_reads(stored)))  # The first reads may have been too early.
+        last = last_of_useless_kind()
+        if last is None:
+            return ""
+        problem = f"the copies of {listed(nodes)} were not compared: none shows any key that the cluster serves"
+        advice = FIX_LOCAL_READ.format(system=self._backend.plan.system)
+        return f"{problem} (last local read {phrases.operation(last)}); {advice}"
+
     def _read_copies(self, nodes: Sequence[str], keys: Sequence[str]) -> None:
         """Read all `keys` on each node, and note the nodes that refuse."""
         has_batches = self._backend.supports("get_all")
-        # A node that the recovery phase has just paused may refuse once, and refused keys must not hide the others.
-        for order in (keys, keys[::-1]):
+        for order in (keys, keys[::-1]):  # Refused keys must not hide the others.
             unread = {node: [key for key in order if not self._of_copy[node, key]] for node in nodes}
             if has_batches:
-                self._read({node: batch_reads(unread[node]) for node in nodes})
+                self._read_locally({node: batch_reads(unread[node]) for node in nodes})
             else:
-                self._read({node: list(map(Get, unread[node])) for node in nodes})
+                self._read_locally({node: list(map(Get, unread[node])) for node in nodes})
         for node in nodes:
             if refused := sum(not self._of_copy[node, key] for key in keys):
-                self._skipped[node] = f"refused the local reads of {refused} of {counted(len(keys), 'key')}"
+                problem = f"refused the local reads of {refused} of {counted(len(keys), 'key')}"
+                self._skipped[node] = f"{problem} ({self._last_refusal(node)})"
         if has_batches and self._backend.supports("cas"):
             sample = keys[:: 1 + len(keys) // (MAX_VERSIONS + 1)]
             self._read(dict.fromkeys(nodes, tuple(map(Get, sample))))
+
+    def _last_refusal(self, node: str) -> str:
+        reads = (op for op in self._backend.history if op.node == node and op.request.access is Access.STALE_READ)
+        *_, last = (op for op in reads if not op.ok)
+        return phrases.error(last.response)
 
     def _settle(self, node: str, keys: Sequence[str]) -> str | None:
         """Wait until the node's copy agrees, or is known to be wrong. Return a description if it is stuck instead."""
@@ -140,7 +184,7 @@ class ReplicaComparison:
     def _as_stuck(self, node: str, watched: Sequence[str]) -> str | None:
         key, *_ = self._differing(node, watched)
         if not self._send_reads({node: self._local_reads([key])}):
-            self._skipped[node] = "was behind, and then refused local reads"
+            self._skipped[node] = f"was behind, and then refused local reads ({self._last_refusal(node)})"
             return None
         problem = f"showed no new write in its own copy for {self._timeout_s:.0f} s, and still differs at {key}"
         if self._backend.guarantees.get("synchronous_replication") == "false":  # Its replicas have no deadline.
@@ -197,11 +241,11 @@ class ReplicaComparison:
             reads = self._of_copy[node, key].values()
             return bool(reads) and all(read.value for read in reads)
 
-        self._read({node: self._local_reads([key for key in self._new_keys if not is_shown(key)])})
+        self._read_locally({node: self._local_reads([key for key in self._new_keys if not is_shown(key)])})
         return set(filter(is_shown, self._new_keys))
 
     def _read_again(self, node: str, keys: Sequence[str]) -> None:
-        self._read({node: self._local_reads(keys)})
+        self._read_locally({node: self._local_reads(keys)})
         self._read_cluster(self._differing(node, keys))
 
     def _local_reads(self, keys: Sequence[str]) -> list[Request]:
@@ -212,8 +256,25 @@ class ReplicaComparison:
         reads = [Get(key, Freshness.LINEARIZABLE) for key in keys]
         self._read(dict.fromkeys(self._checklist.servers, reads))
 
-    def _read(self, reads: Mapping[str, Sequence[Request]]) -> None:
-        self._note_reads(self._send_reads(reads))
+    def _read_locally(self, reads: Mapping[str, Sequence[Request]]) -> None:
+        """Send the reads, and repeat the refused ones for a moment. No write keeps a node behind meanwhile."""
+        backend = self._backend
+        deadline_s = backend.clock.awake_s + REFUSAL_SHARE * self._settling_s
+        pause_s = POLL_S
+        while True:
+            served = {(op.node, op.request) for op in self._read(reads)}
+            refused = {node: [read for read in reads[node] if (node, read) not in served] for node in reads}
+            reads = {node: unread for node, unread in refused.items() if unread and node not in self._refusing}
+            if not reads or backend.clock.awake_s >= deadline_s:
+                self._refusing.update(reads)
+                return
+            backend.pass_time(backend.now_s + pause_s)
+            pause_s = min(2 * pause_s, self._settling_s / WRITES_WHILE_SETTLING)
+
+    def _read(self, reads: Mapping[str, Sequence[Request]]) -> Sequence[Operation]:
+        served = self._send_reads(reads)
+        self._note_reads(served)
+        return served
 
     # Responses
 

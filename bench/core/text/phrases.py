@@ -45,6 +45,11 @@ def outcome(response: Response, *, with_result: bool = False) -> str:
     return ", ".join(parts)
 
 
+def error(response: Response) -> str:
+    """Return the error code of a response with the node's own message, as in "status 500: the table is full"."""
+    return ": ".join(filter(None, (response.reason, response.message)))
+
+
 def outcome_counts(operations: Sequence[Operation]) -> str:
     """Return a phrase such as "7 ok, 2 failed (no leader)", the most common outcome first."""
     counts = Counter(outcome(op.response) for op in operations)

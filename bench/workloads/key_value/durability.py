@@ -19,6 +19,7 @@ from dataclasses import replace
 from functools import partial
 
 from bench.checkers.linearizability.calls import violation
+from bench.checkers.notes import with_advice_on_copy
 from bench.core.analysis.other_clients import unrecorded_writes
 from bench.core.analysis.periods import fault_periods
 from bench.core.evidence import Evidence
@@ -105,8 +106,8 @@ def _diverged_copy(history: KeyHistory, own: Operation, of_cluster: Operation, e
     writes = [last_writes[value] for value in dict.fromkeys((of_cluster.value, own.value)) if value in last_writes]
     result = violation(CHECK, reason, *writes, own).named(Anomaly.DIVERGED_REPLICAS)
     if any("leader" in began.lacks for began in evidence.records(RecoveryBegan)):
-        return replace(result, advice=(WITHOUT_LEADER,))
-    return result
+        result = replace(result, advice=(WITHOUT_LEADER,))
+    return with_advice_on_copy(result, evidence)
 
 
 def batch_reads(keys: Sequence[str]) -> list[Request]:
@@ -194,7 +195,8 @@ def wrong_reads(check: str, evidence: Evidence) -> list[CheckResult]:
             continue
         missed, read = first_miss
         if result := classify_wrong_read(check, evidence, read, missed, recovery_s):
-            results.append(result)
+            is_of_copy = read.request.access is Access.STALE_READ
+            results.append(with_advice_on_copy(result, evidence) if is_of_copy else result)
     return by_precedence(results)
 
 

@@ -12,7 +12,8 @@ from msgspec.structs import replace
 
 from bench.core.analysis.other_clients import unrecorded_writes
 from bench.core.evidence import Evidence
-from bench.core.operations import Operation, Outcome
+from bench.core.operations import Access, Operation, Outcome
+from bench.core.timeline import ReplicasCompared
 from bench.core.verdict import Check, CheckResult, Verdict
 from bench.core.workload import KeyState, WasWritten
 from bench.workloads.key_value.histories import Replicas, key_histories
@@ -23,8 +24,11 @@ from faults.phrases import some_of
 def without_uncheckable_reads(evidence: Evidence) -> Evidence:
     """Return the evidence without reads of keys that only clients outside the recorded history may have written.
 
-    A batch read keeps its other keys.
+    A batch read keeps its other keys. Local reads are left out too if the system config has a wrong one.
     """
+    if any(compared.config_mistake for compared in evidence.records(ReplicasCompared)):
+        not_local = (op for op in evidence.history if op.request.access is not Access.STALE_READ)
+        evidence = dataclasses.replace(evidence, history=tuple(not_local))
     uncheckable = _uncheckable_reads(evidence)
     if not uncheckable:
         return evidence

@@ -280,6 +280,14 @@ def test_a_crash_at_the_restart_has_a_test(project: Project) -> None:
     assert "def test_against_crash" in project.run("bench show last --as-test")
 
 
+def test_a_wrong_local_path_fails_the_step_of_reads(project: Project) -> None:
+    project.run("bench init")
+    project.edit("mydb.toml", QUORUMDB | {'# value = "items.0.value"': 'value = "value"\nlocal_path = "/{key}?stale"'})
+    output = project.run("bench doctor --system mydb.toml", status=1)
+    assert steps_in(output)[-1] == ("FAILED", "reads")
+    assert re.search(r"(?s)GET /doctor-\w+\?stale.*response of n1: 404.*correct `local_path`", output)
+
+
 def test_a_limit_on_values_is_measured(project: Project) -> None:
     project.run("bench init")
     project.edit("mydb.toml", QUORUMDB)

@@ -23,7 +23,7 @@ from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.systems.config.schema import MIN_VALUE_BYTES
 from bench.systems.config.system import ConfiguredSystem
 from bench.workloads.key_value.anomalies import shown_value
-from bench.workloads.key_value.requests import Cas, Freshness, Get, Put
+from bench.workloads.key_value.requests import Cas, Freshness, Get, GetAll, Put
 from faults.phrases import listed
 
 SMALL_VALUE = "hello"
@@ -112,8 +112,10 @@ class KeyProbe:
         return f"{write.node} acknowledged {self.key} = {short(value)}"
 
     def try_reads(self) -> str:
-        """Test reading the key on every node, a missing key and a large value. Return a summary, or raise StepError."""
+        """Test reads of the key, also local ones, a missing key and a large value. Return a summary or raise StepError."""
         readers = self._expect(self.value, self._misread)
+        if self._cluster.supports("local_reads", "strong_consistency"):
+            self._read_own_copies()
         self._read_missing_key()
         self._write_large_value()
         self._expect(self.value, self._misread)
@@ -171,6 +173,21 @@ class KeyProbe:
             return _failure(problem, advice_for_newest if wrong.response.result == self.value else "", [wrong])
 
         self._expect(value, not_rolled_back)
+
+    def _read_own_copies(self) -> None:
+        """Raise StepError unless each kind of local read returns the key's value on some node. Others may be late."""
+        expected: dict[Request, object] = {Get(self.key): self.value}
+        if self._cluster.supports("get_all"):
+            expected[GetAll((self.key,))] = {self.key: self.value}
+        for read, result in expected.items():
+            is_shown = partial(_has_result, result)
+            exchanges = self._repeat(read, self._nodes, is_shown, SERVING_TIMEOUT_S)
+            if is_shown(exchanges):
+                continue
+            source = "`local_path` in [get]" if self._is_http(read.function) else f"the local read of `{read.function}`"
+            advice = f'correct {source}; if the nodes cannot serve their own copies, set unsupported = ["local_reads"]'
+            problem = f"the cluster serves {self.key}, but no node's local read returns it"
+            raise _failure(problem, self._at(read.function, advice), exchanges)
 
     def _read_missing_key(self) -> None:
         exchanges = self._repeat(self._read(f"{self.key}-missing"), self._nodes, _has_success, SERVING_TIMEOUT_S)
@@ -395,6 +412,10 @@ class KeyProbe:
 
 def _has_success(exchanges: Sequence[Exchange]) -> bool:
     return any(exchange.ok for exchange in exchanges)
+
+
+def _has_result(result: object, exchanges: Sequence[Exchange]) -> bool:
+    return any(exchange.ok and exchange.response.result == result for exchange in exchanges)
 
 
 def _is_final(request: Request, exchange: Exchange) -> bool:
