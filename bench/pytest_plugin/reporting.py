@@ -11,6 +11,8 @@ import pytest
 from bench.checkers.fault_coverage import EFFECT_OF_FAULT, bypass_reason
 from bench.cluster.recovery.checklist import NO_LOCAL_READS
 from bench.core.evidence import Evidence
+from bench.core.text import event_listing
+from bench.core.timeline import RecoveryBegan
 from bench.core.verdict import CheckResult, Verdict, distinct_violations
 from bench.pytest_plugin.options import OPTIONS
 from bench.report import terminal
@@ -65,6 +67,16 @@ def attach(
         if has_headline or not headline.endswith(result.reason):
             lines.insert(0, headline)
         item.add_report_section("call", "cluster", "\n".join(lines))
+
+
+def attach_events(item: pytest.Item, evidence: Callable[[], Evidence], since_s: float) -> None:
+    """With -rP, add the faults and events of a passing test from `since_s` until its recovery phase to its report."""
+    if set("PA").isdisjoint(item.config.getoption("reportchars", "")):
+        return
+    whole = evidence()
+    until_s = max((began.at_s for began in whole.records(RecoveryBegan)), default=whole.end_s)
+    lines = event_listing.lines(whole.until(until_s), since_s)
+    item.add_report_section("call", "cluster", "\n".join(["faults and events, in seconds from the start", *lines]))
 
 
 def attach_waivers(item: pytest.Item, counts: Mapping[str, int]) -> None:

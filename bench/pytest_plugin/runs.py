@@ -245,6 +245,7 @@ class ClusterRun:
     def _conclude(self, item: pytest.Item, error: BaseException | None) -> None:
         session = self._session
         outcome = session.end_test(error or self._subtest_error)
+        since_s = session.checked_until_s
         run = session.check_test()
         if error is None and run.verdict.is_failure:
             session.mark_end()
@@ -255,7 +256,8 @@ class ClusterRun:
         waivers = count_waivers(run.results)
         reporting.attach_waivers(item, waivers - self._reported_waivers)
         self._reported_waivers |= waivers
-        report(item, run, session.evidence_so_far, may_fail=error is None or outcome.verdict is Verdict.SKIPPED)
+        may_fail = error is None or outcome.verdict is Verdict.SKIPPED
+        report(item, run, session.evidence_so_far, may_fail=may_fail, since_s=since_s)
         if outcome.verdict is Verdict.SKIPPED and not isinstance(error, pytest.skip.Exception):
             raise UnsupportedError(outcome.reason)
         if error is None and self._skips_inconclusive(item) and run.verdict is Verdict.UNKNOWN:
@@ -406,13 +408,20 @@ def _print_step(step: InstallStep) -> None:
         print(printable(str(step)), file=sys.stderr)
 
 
-def report(item: pytest.Item, run: Run, evidence: Callable[[], Evidence], *, may_fail: bool) -> None:
-    """Attach the worst check result to the test's report. With `may_fail`, also fail the test or warn as it implies."""
+def report(
+    item: pytest.Item, run: Run, evidence: Callable[[], Evidence], *, may_fail: bool, since_s: float = 0.0
+) -> None:
+    """Attach the worst check result to the report of the test that began at `since_s`.
+
+    With `may_fail`, also fail the test or warn as that result implies.
+    """
     decisive = run.decisive
     fails = may_fail and decisive.verdict.is_failure
     if not may_fail and (decisive.check, decisive.rule) == (OUTCOME, CRASHED):
         decisive = replace(decisive, details=())  # Pytest prints the traceback of the test's own exception.
     reporting.attach(item, run, decisive, evidence, has_headline=not fails)
+    if not decisive.verdict.is_failure:
+        reporting.attach_events(item, evidence, since_s)
     for result in run.results:
         if result.check == REAL_PARTITIONS:
             warnings.warn(result.reason, stacklevel=1)

@@ -210,7 +210,8 @@ class Session:
         """The outcome of each test, and of each error in another phase. Tests can share a cluster."""
         self._checks = checking.RepeatedChecks(spec.checks)
         self._checked_outcomes = 0
-        self._checked_until_s = 0.0
+        self.checked_until_s = 0.0
+        """The time at which the last test was checked, and so the next one began."""
         self.has_ended = False
         """Whether the run's end is recorded. Its cluster may still be running, but cannot take another test."""
         self._start_error: BaseException | None = None
@@ -388,7 +389,7 @@ class Session:
     def begin_test(self) -> None:
         """Prepare for a test that runs elsewhere, as under pytest, once its fixtures are set up."""
         if self._checked_outcomes:
-            release_earlier_keys(self._cluster, self._checked_until_s)
+            release_earlier_keys(self._cluster, self.checked_until_s)
         self._watch()
 
     def end_test(self, error: BaseException | None = None) -> CheckResult:
@@ -502,10 +503,10 @@ class Session:
             self._backend.processes.reap()
             if isinstance(self._backend, LiveBackend):
                 self._backend.flush_evidence()
-        since_s = self._checked_until_s
+        since_s = self.checked_until_s
         evidence = self.evidence_so_far()
         checked = self._checks.check(evidence, since_s)
-        self._checked_until_s = self._cluster.now_s
+        self.checked_until_s = self._cluster.now_s
         if combined(checked).is_failure:
             self.mark_end()
         else:

@@ -26,10 +26,11 @@ class _Row(NamedTuple):
     is_request: bool = False
 
 
-def lines(evidence: Evidence) -> list[str]:
-    """Format a run's faults, role changes and operations as lines. Long series of operations are summarized."""
+def lines(evidence: Evidence, since_s: float = -math.inf) -> list[str]:
+    """Format the faults, role changes and operations from `since_s` on. Long series of operations are summarized."""
     shown: list[Event] = []
-    for _, group in itertools.groupby(_rows(evidence), key=lambda row: row.operation is None):
+    recent = [row for row in _rows(evidence) if row.event.at_s >= since_s]
+    for _, group in itertools.groupby(recent, key=lambda row: row.operation is None):
         rows = list(group)
         operations = [row.operation for row in rows if row.operation is not None]
         if len(operations) > MAX_LISTED:

@@ -209,3 +209,16 @@ def test_an_exception_is_explained_by_the_faults(pytester: pytest.Pytester, endi
     result = run(pytester, f"def test_it(cluster):\n    with cluster.inject(Kill('n3')):\n        {ending}")
     result.assert_outcomes(failed=1)
     result.stdout.fnmatch_lines(["events before the failure*", "*n3*killed*"])
+
+
+def test_with_rp_a_passing_test_shows_its_own_faults_and_events(pytester: pytest.Pytester) -> None:
+    tests = """
+def test_first(shared_cluster): shared_cluster.kill("n3")
+def test_second(shared_cluster): shared_cluster.pause("n2"); shared_cluster.put("price", "10")
+"""
+    assert "n3 " not in run(pytester, tests).stdout.str()
+    first, _, second = run(pytester, tests, "-rP").stdout.str().partition("_ test_second _")
+    assert "was killed" in first
+    assert "was killed" not in second
+    assert "paused" in second
+    assert "put price = 10: ok" in second
