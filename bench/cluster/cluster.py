@@ -375,8 +375,11 @@ class Cluster:
 
         With ``start=False`` in the test's marker, no node runs before this call, so a fault can precede the first
         start. The wait is then at most 10 s, and no node need respond.
+
+        In a system such as etcd, a spare cannot run before `add_member`. Raises UserError if `nodes` has only such
+        spares. Among other nodes they stay down, with a note in the timeline.
         """
-        names = self._resolve_programs(nodes)
+        names = self._without_waiting_spares(self._resolve_programs(nodes))
         processes = self.backend.processes
         is_restart = any(processes.starts[name] for name in names)
         processes.settle(names)
@@ -397,7 +400,7 @@ class Cluster:
         """
         if [wipe, older, bool(without)].count(True) > 1:
             raise ValueError("wipe, older and without are mutually exclusive; choose one")
-        names = self._resolve_programs(nodes)
+        names = self._without_waiting_spares(self._resolve_programs(nodes))
         if set(names).intersection(self.nodes):
             self.backend.state.require("restart")
         if wipe or older or without:
@@ -447,6 +450,19 @@ class Cluster:
     def _resolve_programs(self, nodes: Sequence[str]) -> tuple[str, ...]:
         names = [nodes] if isinstance(nodes, str) else self.injector.name_followers(nodes)
         return tuple(dict.fromkeys(map(self._resolve_program, names)))
+
+    def _without_waiting_spares(self, names: tuple[str, ...]) -> tuple[str, ...]:
+        """Return `names` without the spares that cannot run before they join. Raises UserError if none is left."""
+        if self.supports("running_spares"):
+            return names
+        waiting = [name for name in names if name in self.plan.spares and not self.backend.processes.starts[name]]
+        if not waiting:
+            return names
+        problem = f"cannot start {listed(waiting)}: in this system, a spare runs only once it is a member"
+        if len(waiting) == len(names):
+            raise UserError(f'{problem}; use cluster.add_member("{waiting[0]}"), or the command `member join`')
+        self.annotate(problem)
+        return tuple(name for name in names if name not in waiting)
 
     def _resolve_alive(self, nodes: Sequence[str], *, may_be_finished: bool = True) -> tuple[str, ...]:
         processes = self.backend.processes

@@ -183,3 +183,11 @@ def test_clients_do_not_retry_writes(cluster: LiveCluster) -> None:
     with cluster.run_clients("register"):
         cluster.wait_for_writes(30)
     assert {one.request.sequence for one in cluster.history if isinstance(one.request, WriteRequest)} == {0}
+
+
+@pytest.mark.cluster(system=SYSTEM, nodes=1, spare=1)
+def test_a_spare_is_not_started_in_silence(cluster: Cluster) -> None:
+    for start in (cluster.start, cluster.restart):
+        with pytest.raises(UserError, match="add_member"):
+            start("n2")
+    assert cluster.start(cluster.nodes) == ["n1"]
