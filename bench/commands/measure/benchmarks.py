@@ -93,13 +93,17 @@ class Measurement(NamedTuple):
     sample: Callable[[LiveCluster, InjectOnLeader], Samples]
     default_trials: int
     trials_per_cluster: int
-    needs: tuple[str, ...] = ()
-    """The capabilities that a system needs for this measurement. Other systems are skipped."""
+    needs_traces: bool = False
+
+    def why_unsupported(self, system: SystemSpec) -> str | None:
+        if self.needs_traces and system.definition.why_unsupported("traces"):
+            return "that needs the trace of the bundled node"
+        return None
 
 
 MEASUREMENTS = {
     "failover": Measurement(failover, 10, 5),
-    "election": Measurement(election, 10, 5, needs=("traces",)),
+    "election": Measurement(election, 10, 5, needs_traces=True),
     "start": Measurement(start, 5, 1),
     "writes": Measurement(writes, 2000, 500),
 }
@@ -108,11 +112,10 @@ MEASUREMENTS = {
 def sample_interleaved(
     measurement: Measurement, systems: Sequence[SystemSpec], profile: str, fault: InjectOnLeader, trials: int
 ) -> Generator[tuple[SystemSpec, float], None, None]:
-    """Yield `trials` samples as (system, ms) for each supported system. The systems take turns, on new clusters."""
-    measurable = [system for system in systems if not any(map(system.definition.why_unsupported, measurement.needs))]
+    """Yield `trials` samples as (system, ms) for each system. The systems take turns, on new clusters."""
     for done in range(0, trials, measurement.trials_per_cluster):
         count = min(measurement.trials_per_cluster, trials - done)
-        for system in measurable:
+        for system in systems:
             with _new_cluster(system, profile) as cluster, closing(measurement.sample(cluster, fault)) as samples:
                 for sample in itertools.islice(samples, count):
                     yield system, sample

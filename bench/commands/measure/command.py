@@ -1,5 +1,6 @@
 """The `measure` command: benchmarks of live clusters."""
 
+import itertools
 import json
 from contextlib import closing
 from datetime import UTC, datetime
@@ -19,6 +20,7 @@ from bench.report.console import console
 from bench.runs.folders import runs_folder
 from bench.runs.manifest import this_machine
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
+from faults.errors import UserError
 
 
 @click.command("measure", epilog=f"Example: {PROGRAM} measure failover --system konsul --system etcd")
@@ -47,6 +49,10 @@ def measure_command(
     if names and "failover" not in names and "election" not in names:
         refuse("is for failover and election; measure one of them, or leave the option out", "--fault")
     systems = [SystemSpec.parse(name).absolute() for name in dict.fromkeys(system_names)]
+    for name, system in itertools.product(names, systems):
+        if reason := MEASUREMENTS[name].why_unsupported(system):
+            advice = "measure failover instead, or leave that system out"
+            raise UserError(f"cannot measure {name} on {system}: {reason}; {advice}")
     picture = runs_folder().absolute() / f"measured-{datetime.now(UTC):%Y%m%dT%H%M%SZ}.svg"
     for system in systems:
         fetch_programs(system=system)
@@ -55,13 +61,17 @@ def measure_command(
         for name in names or MEASUREMENTS:
             measurement = MEASUREMENTS[name]
             count = trials or measurement.default_trials
-            series = {system: Series(name, str(system), []) for system in systems}
+            measurable = [system for system in systems if not measurement.why_unsupported(system)]
+            for system in systems:
+                if system not in measurable:
+                    click.echo(f"skipped {name} on {system}: {measurement.why_unsupported(system)}", err=True)
+            series = {system: Series(name, str(system), []) for system in measurable}
             results += series.values()
-            samples = sample_interleaved(measurement, systems, profile, LEADER_FAULTS[fault], count)
+            samples = sample_interleaved(measurement, measurable, profile, LEADER_FAULTS[fault], count)
             with closing(samples), console(stderr=True).status(name) as progress:
                 for number, (system, sample) in enumerate(samples, 1):
                     series[system].samples_ms.append(sample)
-                    progress.update(f"{name}: {number} of {count * len(systems)}")
+                    progress.update(f"{name}: {number} of {count * len(measurable)}")
     finally:
         _print(results, picture, as_json)
         picture.write_text(svg(results), encoding="utf-8")

@@ -47,3 +47,10 @@ def test_systems_alternate_on_new_clusters() -> None:
     a, b = (SystemSpec.parse(str(TOYS / name)) for name in ("register.toml", "quorum.toml"))
     samples = sample_interleaved(counting, [a, b], "default", LEADER_FAULTS["kill"], 3)
     assert list(samples) == [(a, 0), (a, 1), (b, 0), (b, 1), (a, 0), (b, 0)]
+
+
+def test_a_measurement_that_a_named_system_lacks_is_an_error(tmp_path: Path) -> None:
+    command = ["measure", "election", "--system", "konsul", "--system", str(TOYS / "register.toml")]
+    result = CliRunner().invoke(cli, command, env={"BENCH_RUNS": str(tmp_path)})
+    assert result.exit_code == 2
+    assert "measure failover instead" in " ".join(result.output.split())
