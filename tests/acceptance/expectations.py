@@ -73,7 +73,8 @@ EXPECTATIONS = {
     ),
     "rabbitmq": Expectation(
         full_disk=VALID + OUTAGE,
-        summary="a node whose disk was full may keep refusing logins",
+        summary="a node whose disk was full may keep refusing logins; reports no leader, so a test that needs one is "
+        "skipped",
         known_bug=REFUSED_LOGINS,
     ),
     "redis": ASYNCHRONOUS,

@@ -103,7 +103,7 @@ def idle_kill(cluster: Cluster) -> None:
     cluster.wait_for_leader(other_than=cluster.kill(cluster.wait_for_leader()))
 
 
-@pytest.mark.parametrize("name", ["redis", "valkey_cluster"])
+@pytest.mark.parametrize("name", ["kafka", "redis", "valkey_cluster"])
 def test_an_idle_failover_loses_none_of_the_benchs_own_writes(name: str, tmp_path: Path) -> None:
     """The recovery phase must not write to a deposed primary, whose asynchronous replicas would never get that."""
     run = run_version(idle_kill, name, load(SystemSpec.parse(name)).config.tested_version, tmp_path)

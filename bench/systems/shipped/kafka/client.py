@@ -1,10 +1,16 @@
 """A Kafka client for the log workload. One partition is the log, and its offsets are the positions."""
 
+import socket
+import struct
+
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 Client = tuple[Producer, Consumer]
 TOPIC = "log"
 PAST_THE_END = (KafkaError._PARTITION_EOF, KafkaError._AUTO_OFFSET_RESET)  # noqa: SLF001
+TOPIC_NAME = struct.pack(">h", len(TOPIC)) + TOPIC.encode()
+METADATA_REQUEST = struct.pack(">hhihi", 3, 4, 0, -1, 1) + TOPIC_NAME + b"\0"
+"""API key 3 in version 4, without a client ID, for one topic, which it does not create."""
 
 
 def connect(host: str, port: int, timeout_s: float, fields: dict[str, str]) -> Client:
@@ -23,6 +29,22 @@ def init(client: Client) -> None:
     producer, _ = client
     topic = producer.list_topics(TOPIC, 2).topics[TOPIC]  # A producer's request creates the topic.
     assert topic.partitions, topic.error
+
+
+def leader(_: Client, fields: dict[str, str]) -> int | None:
+    """Return the partition's leader according to this broker. The library would ask any broker that it knows."""
+    with socket.create_connection((fields["client.host"], int(fields["client.port"])), 1) as connection:
+        connection.sendall(struct.pack(">i", len(METADATA_REQUEST)) + METADATA_REQUEST)
+        with connection.makefile("rb") as stream:
+            response = stream.read(int.from_bytes(stream.read(4)))
+    _, found, topic = response.partition(TOPIC_NAME)
+    if not found:
+        raise ConnectionError("the response has no topic")
+    _is_internal, partitions = struct.unpack_from(">?i", topic)
+    if not partitions:
+        return None
+    _error, _index, broker = struct.unpack_from(">hii", topic, struct.calcsize(">?i"))
+    return broker if broker >= 0 else None
 
 
 def append(client: Client, value: str) -> object:
