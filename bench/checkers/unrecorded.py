@@ -12,7 +12,15 @@ from bench.checkers.waivers import waive
 from bench.core.analysis.other_clients import UnrecordedWrites, unrecorded_writes
 from bench.core.evidence import Evidence
 from bench.core.operations import Access
-from bench.core.timeline import Exited, KeysExposed, Logged, RecordingBegan, RecoveryBegan, UnrecordedRequest
+from bench.core.timeline import (
+    Exited,
+    KeysExposed,
+    KeysShared,
+    Logged,
+    RecordingBegan,
+    RecoveryBegan,
+    UnrecordedRequest,
+)
 from bench.core.verdict import CheckResult, Verdict
 from bench.core.workload import KeyState, WasWritten
 from faults.phrases import counted
@@ -20,6 +28,10 @@ from faults.phrases import counted
 REPLAY = "use `replay` to repeat the commands without that client"
 WITHOUT_APPLICATION = "repeat the commands without it, or add cluster.share_keys(...) to the test from `show --as-test`"
 RECORD = "put its writes inside `cluster.record`, and connect to client_address(node, recorded=True)"
+UNNOTICED_FLUSH = (
+    "the bench does not notice that a fixture has emptied the database if a fixture also injects a fault, or reads a "
+    "key before it writes that key again"
+)
 DECLARE_REQUEST = (
     'if your own client stopped or removed a node, send that request inside cluster.record("shutdown", node="n1") '
     'or cluster.record("leave", "n3", node="n1")'
@@ -54,12 +66,17 @@ def unless_explained(
         if proof is not None and proof.verdict.is_violation:
             rest = proof
         else:
-            rest = _as_unproven(rest, evidence, _advice_to_share(rest.objects))
+            advice = _advice_to_share(rest.objects)
+            if any(shared.are_own for shared in evidence.records(KeysShared)):  # An earlier test used this cluster.
+                advice += f"; {UNNOTICED_FLUSH}"
+            rest = _as_unproven(rest, evidence, advice)
     elif rest.verdict is Verdict.UNKNOWN:  # Their keys were not read back.
         rest = replace(
             rest, verdict=Verdict.SKIPPED, reason="other clients wrote some keys last; the rest show no violation"
         )
-    return replace(rest, waived=(*rest.waived, *sorted(set(waivers.values()) - {""})))
+    own_keys = {key for shared in evidence.records(KeysShared) if shared.are_own for key in shared.patterns}
+    listed_waivers = {waiver for state, waiver in waivers.items() if waiver and state.key not in own_keys}
+    return replace(rest, waived=(*rest.waived, *sorted(listed_waivers)))
 
 
 def with_advice_on_requests(result: CheckResult, evidence: Evidence) -> CheckResult:

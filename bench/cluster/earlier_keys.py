@@ -8,7 +8,7 @@ import math
 from bench.cluster.cluster import Cluster
 from bench.core.analysis.other_clients import unrecorded_writes
 from bench.core.operations import Access, Outcome, Response
-from bench.core.timeline import FaultBegan, KeysExposed, Stopped
+from bench.core.timeline import FaultBegan, KeysExposed, KeysShared, Stopped
 from bench.workloads.key_value.requests import DeleteAll, Item, SetAll
 
 OWN_PREFIXES = ("end-", "probe-")
@@ -28,7 +28,7 @@ def release_earlier_keys(cluster: Cluster, ended_s: float) -> None:
     named = {key for exposure in evidence.records(KeysExposed) for key in exposure.keys}
     own = {key for key in keys - named if key.startswith(OWN_PREFIXES)}
     if own:
-        cluster.share_keys(*sorted(own))
+        cluster.timeline.record(KeysShared(cluster.now_s, tuple(sorted(own)), are_own=True))
     cluster.backend.state.expose_keys(keys - own)
 
     others = keys - own - rewritten

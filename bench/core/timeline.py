@@ -534,6 +534,8 @@ class KeysShared(Record, frozen=True):
     """The declaration that other clients write the keys matching `patterns`. If empty, they write no further keys."""
 
     patterns: tuple[str, ...]
+    are_own: bool = False
+    """Whether the bench has released keys of its own, which the user never wrote or shared."""
 
 
 class RecordingBegan(Record, frozen=True):

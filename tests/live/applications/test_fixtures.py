@@ -61,6 +61,25 @@ def test_loses(shared_cluster, db):
     output = run_pytest(tests)
     assert "1 failed, 3 passed" in output, output
     assert "test_loses - Failed: INVALID" in output, output
+    assert "shared key" not in output, output
+
+
+@needs_program("redis-server")
+def test_a_flush_that_the_bench_cannot_notice_is_named(run_pytest: Callable[..., str]) -> None:
+    tests = """
+import redis
+pytestmark = pytest.mark.cluster(system="redis", nodes=1)
+
+@pytest.mark.parametrize("number", range(2))
+def test_it(refilled, number): pass
+
+@pytest.fixture
+def refilled(shared_cluster):
+    redis.Redis(*shared_cluster.client_address("n1")).flushall()
+    if shared_cluster.read_newest("config") is None:
+        shared_cluster.put("config", "default")
+"""
+    assert "reads a key before it writes that key again" in " ".join(run_pytest(tests).split())
 
 
 def test_with_pdb_an_expected_exception_still_ends_a_fault(run_pytest: Callable[..., str]) -> None:
