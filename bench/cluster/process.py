@@ -38,6 +38,7 @@ class Process(str):
 
     If an application exits with a status other than 0, the test fails, unless the test has called `wait_for_exit`.
     A `timeout_s` is exact, because it is often the subject of the test. Without it, a wait is as `Cluster.wait_until`.
+    The error of a wait that times out says where the application's threads are.
     """
 
     _backend: Backend
@@ -117,7 +118,9 @@ class Process(str):
                 state = f"\n  {self}: {self._backend.processes.program(self).describe()}"
                 raise WaitTimeoutError(f"timed out after {timeout_s:g} s waiting until: {what}", state)
         except WaitTimeoutError as error:
-            error.application = str(self) if self not in self._backend.nodes else None
+            if self not in self._backend.nodes:
+                error.application = str(self)
+                error.args = ("\n  ".join([str(error), *self._backend.stacks.of_application(self)]),)
             raise
 
 

@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
 from bench.backends.live.node import LiveNode
+from bench.backends.live.processes import LiveProcesses
 from bench.backends.live.state import LiveState
 from bench.checkers.liveness import ACCESSES, healthy_majority_is_available
 from bench.cluster.backend.protocol import Stacks
@@ -14,19 +15,20 @@ from bench.core.verdict import Verdict
 from bench.systems.stacks.python import has_event_loop
 from bench.systems.stacks.runtimes import threads_of
 from bench.systems.stacks.threads import NoStacksError, as_text, counted_stacks, from_text
-from faults.kinds.mechanisms import Processes
+from faults.phrases import counted
 
 POLL_S = 0.25
 CHECK_SHARE = 0.1
 """The fraction of time spent on outage checks while requests fail, which can last long without a majority."""
 MAX_OUTAGES = 5
+MAX_APPLICATION_STACKS = 8
 NO_TASKS = "a waiting asyncio task has no thread; to see tasks, add an action `stacks` to your config"
 
 
 class LiveStacks(Stacks):
     """Writes thread stack dumps of `nodes` below the run's folder, and records summaries in the timeline."""
 
-    def __init__(self, state: LiveState, processes: Processes, nodes: Mapping[str, LiveNode]) -> None:
+    def __init__(self, state: LiveState, processes: LiveProcesses, nodes: Mapping[str, LiveNode]) -> None:
         self._state = state
         self._processes = processes
         self._nodes = nodes
@@ -63,6 +65,22 @@ class LiveStacks(Stacks):
             dumped = StacksDumped(at_s, name, dump_reason, counted_stacks(threads), path, problem)
         self._state.timeline.record(dumped)
         return dumped
+
+    def of_application(self, name: str) -> list[str]:
+        with self._processes.faults.lock:
+            if not self._processes.is_running(name):
+                return []
+            try:
+                threads = threads_of(self._processes.program(name).pids())
+            except NoStacksError as error:
+                return [f"no stacks of {name}: {error}"]
+        lines = []
+        for stack in counted_stacks(threads)[:MAX_APPLICATION_STACKS]:
+            inside = f"{stack.inside} < " if stack.inside else ""
+            lines.append(f"{counted(stack.count, 'thread')} of {name}: {inside}{' < '.join(stack.frames)}")
+        if has_event_loop(threads):
+            lines.append("a waiting asyncio task has no thread, and is not shown")
+        return lines
 
     def dump_at_outages(self, stopping: threading.Event) -> None:
         """Dump the nodes' thread stacks at each outage until `stopping`. Dumping sooner could itself cause one."""

@@ -161,6 +161,10 @@ class Stacks:
         """Return thread dumps of the running `nodes` (default: all). The healthy baseline is dumped once per run."""
         return []
 
+    def of_application(self, name: str) -> list[str]:
+        """Return lines that say where the threads of a running application are, or why that is unknown."""
+        return []
+
 
 class DeferredStart:
     """A cluster bootstrap in which the test starts the nodes itself, so that it can inject faults meanwhile."""

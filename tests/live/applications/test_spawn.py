@@ -98,6 +98,15 @@ def test_a_failed_wait_for_a_line_shows_its_lines_and_not_the_logs_of_the_nodes(
     assert "log lines" not in text
 
 
+def test_a_failed_wait_says_where_it_hangs(tmp_path: Path) -> None:
+    def body(cluster: Cluster) -> None:
+        alice = python(cluster, "import time\ndef fetch_price(): print('first'); time.sleep(600)\nfetch_price()")
+        alice.wait_for_line("first")
+        alice.wait_for_line("second", timeout_s=0.1)
+
+    assert "1 thread of alice: fetch_price" in explain(run_once(body, tmp_path).stored)
+
+
 def test_a_cut_that_it_never_used_is_unknown(tmp_path: Path) -> None:
     def body(cluster: Cluster) -> None:
         with cluster.network.isolated(python(cluster, "import time; time.sleep(600)")):
