@@ -34,6 +34,7 @@ def with_base(keys: Mapping[str, Any]) -> dict[str, Any]:
             base.pop(key, None)
     if "command" in keys and not _programs_in(keys) <= _programs_in(base):
         base.pop("tested_version", None)
+        base.pop("version", None)  # It would ask the stock program.
     _refuse_ineffective(base, keys)
     merged = _merged(base, keys)
     if isinstance(keys.get("expected"), list) and keys["expected"]:

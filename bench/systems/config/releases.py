@@ -126,22 +126,33 @@ class Release:
             self._is_probed = True
 
     def find_version(self) -> str:
-        """Return the requested version (as in etcd@3.5.17), or else the one from the config's `version` key, or ""."""
+        """Return the requested version (as in etcd@3.5.17), or else the one from the config's `version` key, or "".
+
+        If a path after "@" has replaced the stock program, that key counts only if it asks the replacement.
+        """
         self._fall_back_to_tested()
         if self._named_version:
             return self._named_version
         source = self._config.version.strip()
         if not source or source[0].isdigit():  # It is not a command.
-            return source
+            return "" if self._is_chosen else source
         program, *arguments = fill_command(source, self.fields)
+        release = self.fields["release"]
         if program == self._config.program:  # The system's name may replace it with another binary.
             program = shlex.split(self.commands[0])[0]
+        elif self._is_chosen and "release" not in fields_in(source) and not self._has_program(program):
+            return ""
         try:
             output = self._run([program, *arguments], timeout_s=VERSION_TIMEOUT_S)
         except UnavailableError:
             return ""
+        output = output.replace(release, "")  # A warning may quote that path, which can have Python's version.
         found = re.search(RELEASE, TIME_OF_DAY.sub("", output))
         return found[0] if found else ""
+
+    def _has_program(self, name: str) -> bool:
+        release = self.fields["release"]
+        return "/" not in name and shutil.which(name, path=f"{release}{os.pathsep}{release}/bin") is not None
 
     def _run(self, argv: list[str], timeout_s: float | None = None) -> str:
         env = {**os.environ, "PATH": search_path(self.fields), **self._fill_common(self._config.env)}

@@ -92,3 +92,7 @@ def test_root_is_refused_if_the_system_refuses_it(tmp_path: Path, monkeypatch: p
     monkeypatch.setattr("os.geteuid", lambda: 0)
     with pytest.raises(UserError, match="as another user"):
         definition.installation(print)
+
+
+def test_another_program_does_not_inherit_the_stock_version(tmp_path: Path) -> None:
+    assert not described(tmp_path, 'extends = "etcd"\ncommand = "./my-etcd"').config.version

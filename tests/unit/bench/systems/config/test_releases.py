@@ -112,3 +112,22 @@ def test_a_shipped_system_names_exact_versions(name: str) -> None:
     config = load(SystemSpec(name)).config
     dots = 1 if name == "postgres" else 2
     assert config.oldest_version.count(".") == config.tested_version.count(".") == dots
+
+
+@pytest.mark.parametrize(
+    ("source", "stock", "replaced"),
+    [("1.7.2", "1.7.2", ""), ("mydb --version", "1.0", "2.0"), ("packages --show mydb", "1.0", "")],
+)
+def test_the_version_is_that_of_the_program_which_runs(source: str, stock: str, replaced: str) -> None:
+    Path("build").mkdir()
+    for name, version in ("mydb", "1.0"), ("packages", "1.0"), ("build/mine", "2.0"):
+        add_program(name, f"echo {version}")
+    assert system(f'command = "mydb"\nversion = "{source}"').find_version() == stock
+    assert load(SystemSpec.parse("mydb.toml@build/mine").absolute()).find_version() == replaced
+
+
+def test_a_number_in_the_path_of_the_config_is_no_version() -> None:
+    Path("python3.11").mkdir()
+    add_program("mydb", 'echo "no jar in $1" >&2; echo 3.8.0')
+    Path("python3.11/mydb.toml").write_text('command = "mydb"\nversion = "mydb {release}"')
+    assert load(SystemSpec("python3.11/mydb.toml").absolute()).find_version() == "3.8.0"
