@@ -1,6 +1,7 @@
 """The output of `doctor --system` for a system config: each step as it ends, and then what to do next."""
 
 import os
+import re
 import shlex
 from pathlib import Path
 
@@ -137,6 +138,15 @@ def _print_replay(out: Console, replay: Replay) -> None:
 
 
 def _relative(text: str) -> str:
-    """Return `text` with each absolute path below the working folder made relative."""
+    """Return `text` with each absolute path below the working folder made relative, if it then means the same."""
     folder = Path.cwd()
-    return text if folder == folder.parent else text.replace(f"{folder}{os.sep}", "")
+    if folder == folder.parent:
+        return text
+
+    def shorten(path: re.Match[str]) -> str:
+        # Without a slash, a program after "@" would name a release, and a folder might name a shipped system.
+        is_clear = os.sep in path[1] or path[1].endswith(".toml") or ".toml:" in path[1]
+        return path[1] if is_clear else f".{os.sep}{path[1]}"
+
+    # The nodes get an option's value as it is, and may run in another folder.
+    return re.sub(rf"(?<!=){re.escape(f'{folder}{os.sep}')}([^\s@,'\"]+)", shorten, text)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import shutil
+import sys
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -72,11 +73,11 @@ class Project:
         for file in (ROOT / "docs/tutorials/quorumdb/quorumdb.py", TOYS / "raft.py", TOYS / "raft_client.py"):
             shutil.copy(file, folder)
 
-    def run(self, command: str, status: int = 0) -> str:
+    def run(self, command: str, status: int | None = 0) -> str:
         """Run ``python -m COMMAND``, check its exit status and that it leaves no process, and return its output."""
         done = run_python("-m", *command.split(), cwd=self.folder, env=self._environment)
         output = done.stdout + done.stderr
-        assert done.returncode == status, output
+        assert status in (None, done.returncode), output
         wait_until_unused(self.folder)
         return output
 
@@ -286,6 +287,19 @@ def test_a_wrong_local_path_fails_the_step_of_reads(project: Project) -> None:
     output = project.run("bench doctor --system mydb.toml", status=1)
     assert steps_in(output)[-1] == ("FAILED", "reads")
     assert re.search(r"(?s)GET /doctor-\w+\?stale.*response of n1: 404.*correct `local_path`", output)
+
+
+def test_the_recommended_search_runs_with_a_program_in_the_working_folder(project: Project) -> None:
+    project.run("bench init")
+    project.edit("mydb.toml", QUORUMDB)
+    project.edit("mydb.toml", {"{python} quorumdb.py": "quorumdb"})
+    script = project.folder / "mine"
+    script.write_text(f'#!/bin/sh\nexec {sys.executable} {project.folder}/quorumdb.py "$@"\n')
+    script.chmod(0o755)
+
+    (search,) = re.findall(r"(bench explore .*) --for", project.run("bench doctor --system mydb.toml@./mine"))
+
+    assert "ran 1 case" in project.run(f"{search} --rounds contention --seeds 1 --for 1s --no-shrink", status=None)
 
 
 def test_a_limit_on_values_is_measured(project: Project) -> None:
