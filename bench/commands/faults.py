@@ -12,6 +12,7 @@ import msgspec
 from bench.commands.common.options import GoDuration, cluster_command
 from bench.control import handover
 from bench.control.client import find, send_command
+from bench.report.console import FaultyLinks, console
 from bench.systems.spec import SystemSpec
 from faults import cuts
 from faults.disk.file_syscalls import CALL_KINDS
@@ -305,6 +306,8 @@ def partition_command(groups: tuple[str, ...], mode: str, port: str, name: str) 
     """Cut GROUPS of nodes (n1,n2 n3) off from one another. A node in no group still reaches all.
 
     A group may have applications and `client`, as in: partition alice,n1 client,n2,n3
+
+    Earlier cuts remain, so the command prints the groups that result. To replace a partition, use `heal` first.
     """
     if len(groups) < 2:
         raise click.UsageError("a partition has at least two groups, such as: n1,n2 n3")
@@ -313,6 +316,8 @@ def partition_command(groups: tuple[str, ...], mode: str, port: str, name: str) 
     except ValueError as error:
         raise UserError(str(error)) from error
     _inject(name, Cut(links=tuple(sorted(links)), mode=Mode(mode), port=port))
+    if not click.get_current_context().meta.get("trigger"):
+        console().print(FaultyLinks(send_command(name, "status")))
 
 
 sides_argument = click.argument("sides", nargs=-1, required=True, metavar="A [B]")

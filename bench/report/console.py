@@ -116,7 +116,7 @@ def cluster_table(status: Mapping[str, Any], *, with_events: bool = False) -> Re
     for row in rows:
         parts += [f"{row['node']} is {fault}" for fault in row.get("faults", ())]
     parts += [f"waiting: {fault}" for fault in status.get("waiting", ())]
-    parts.append(_Links(status))
+    parts.append(FaultyLinks(status))
     if status.get("prometheus"):
         parts.append(f"Prometheus: {status['prometheus']}")
     parts += [Text.assemble((alert["alert"], ALERT_STYLE), f": {alert['words']}") for alert in status.get("alerts", ())]
@@ -175,7 +175,7 @@ def _role_of(row: Mapping[str, Any]) -> str:
 
 
 @dataclass(frozen=True)
-class _Links:
+class FaultyLinks:
     """A rich renderable that shows the partition and a matrix of other link faults, fitted to the terminal's width."""
 
     status: Mapping[str, Any]
