@@ -11,13 +11,15 @@ from rich.table import Table
 
 from bench import PROGRAM
 from bench.commands.common.options import refuse
+from bench.core.verdict import Verdict
 from bench.report import drawing, generated_test, page, terminal
 from bench.report.console import VERDICT_COLOURS, console, print_lines
 from bench.report.export import export
 from bench.runs import store
 from bench.runs.folders import runs_path
+from bench.runs.outcomes import INTERRUPTED
 from bench.runs.store import RunState, StoredRun
-from faults.errors import printable
+from faults.errors import UserError, printable
 from faults.phrases import counted
 
 UNIT_SECONDS = {"d": 86_400, "h": 3_600, "min": 60, "s": 1}
@@ -132,10 +134,21 @@ def _table(runs: tuple[StoredRun, ...]) -> Table:
 
 
 def _outcome(run: StoredRun) -> str:
+    if _was_interrupted(run):
+        return "[dim]interrupted[/]"
     if verdict := run.manifest.verdict:
         return f"[{VERDICT_COLOURS[verdict]}]{terminal.verdict_text(run, verdict)}[/]"
     state = run.state
     return "[dim]-[/]" if state is RunState.ENDED else f"[dim]{state}[/]"
+
+
+def _was_interrupted(run: StoredRun) -> bool:
+    """Return whether the run is an ERROR because Ctrl-C or the end of a search has stopped it."""
+    try:
+        results = run.results() if run.manifest.verdict is Verdict.ERROR else None
+    except UserError:  # `show` reports a damaged file.
+        return False
+    return results is not None and any(result.rule == INTERRUPTED for result in results.online)
 
 
 def _age(began: datetime) -> str:

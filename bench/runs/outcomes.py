@@ -40,6 +40,7 @@ MAX_PENDING_SHOWN = 5
 FAILED_WAIT = "wait"
 TIME_LIMIT = "time limit"
 STOPPED = "stopped"
+INTERRUPTED = "interrupted"
 NEVER_SERVED = "never served"
 """The cluster never served the background workload."""
 
@@ -63,7 +64,7 @@ def classify(raised: BaseException, phase: Phase, cluster: Cluster, manifest: Ma
     is_test = phase is Phase.TEST
     match error:
         case KeyboardInterrupt():
-            return CheckResult(OUTCOME, Verdict.ERROR, "interrupted")
+            return CheckResult(OUTCOME, Verdict.ERROR, "interrupted", rule=INTERRUPTED)
         case FailFastError():
             reason = "the run stopped at its violation, without a recovery phase"
             return CheckResult(OUTCOME, Verdict.ERROR, reason, at_s=cluster.now_s, rule=STOPPED)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 import shutil
 from collections.abc import Callable
@@ -87,6 +88,16 @@ def test_runs_are_listed_newest_first_in_a_hundred_columns(runs: Path, monkeypat
     assert [line.split()[0] for line in lines] == [folder.name for folder in (third, second, first)]
     assert [line.split()[3] for line in lines] == ["SKIPPED", "FAILED", "VALID"]
     assert all(len(line) <= 100 for line in lines)
+
+
+@pytest.mark.parametrize(("error", "word"), [(KeyboardInterrupt, "interrupted"), (ZeroDivisionError, "ERROR")])
+def test_an_interrupted_run_is_not_listed_as_an_error(error: type[BaseException], word: str, runs: Path) -> None:
+    def scenario(_: Cluster) -> None:
+        raise error
+
+    with contextlib.suppress(KeyboardInterrupt):
+        stored_run(runs, scenario)
+    assert bench("runs").output.splitlines()[1].split()[3] == word
 
 
 def test_run_without_verdict_shows_its_state(runs: Path) -> None:
