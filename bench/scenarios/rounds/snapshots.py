@@ -43,7 +43,7 @@ VALUE_SIZES = (64 << 10, 16 << 10, 4 << 10)
 """The sizes of the values in a large state. The next one is tried if the system refuses a write."""
 MAX_LARGE_KEYS = 8192
 """More keys would take too long to write, and to read in the recovery phase."""
-COMPARED_LARGE_KEYS = 128
+COMPARED_KEYS = 128
 CLIENTS = 8
 MAX_SENDING_S = 30.0
 
@@ -134,21 +134,21 @@ def large_snapshot(cluster: Cluster, context: RoundContext) -> None:
     keys = [write.request.objects[0] for write in writes]
     is_large = not missing_bytes(writes)
     context.observe(f"the system accepts {STATE_BYTES >> 20} MiB of values", is_large)
-    try:
-        if is_large:
-            catch_up_when_idle(cluster, context, node, context.rng.sample(keys, min(len(keys), COMPARED_LARGE_KEYS)))
-    except WaitTimeoutError:
-        discard(cluster, context, keys, others)
-        raise
+    if is_large:
+        since_s = cluster.now_s
+        try:
+            fall_behind(cluster, context, node, restart_chance=0)
+        except WaitTimeoutError:  # The system may be full. After a later timeout, a smaller state could hide the bug.
+            discard(cluster, context, keys, others)
+            raise
+        catch_up_when_idle(cluster, context, node, since_s, context.rng.sample(keys, min(len(keys), COMPARED_KEYS)))
     context.partition()
     discard(cluster, context, keys, cluster.nodes)
 
 
-def catch_up_when_idle(cluster: Cluster, context: RoundContext, node: str, keys: Sequence[str]) -> None:
-    """Let the node, which is cut off, install a snapshot that ends with a deletion. Restart it, and compare `keys`."""
+def catch_up_when_idle(cluster: Cluster, context: RoundContext, node: str, since_s: float, keys: Sequence[str]) -> None:
+    """Let the node, cut off since `since_s`, install a snapshot that ends with a deletion. Restart it, and compare."""
     others = cluster.others(node)
-    since_s = cluster.now_s
-    fall_behind(cluster, context, node, restart_chance=0)
     with idle(cluster, context):
         newest = end_with(cluster, "delete" if cluster.supports("delete") else "put", others)
         take_snapshots(cluster, context, others)

@@ -112,7 +112,7 @@ class KeyProbe:
         return f"{write.node} acknowledged {self.key} = {short(value)}"
 
     def try_reads(self) -> str:
-        """Test reads of the key, also local ones, a missing key and a large value. Return a summary or raise StepError."""
+        """Read the key, its copies, a missing key and a large value. Return a summary or raise StepError."""
         readers = self._expect(self.value, self._misread)
         if self._cluster.supports("local_reads", "strong_consistency"):
             self._read_own_copies()

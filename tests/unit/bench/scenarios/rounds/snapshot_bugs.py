@@ -11,6 +11,7 @@ from bench.backends.simulated.backend import SimulatedBackend
 from bench.core.status import NodeStatus
 from bench.core.verdict import Verdict
 from node.machine.kv import Command, Decision, KeyValueStore, Result
+from node.raft.snapshot import Incoming
 
 GRPC_LIMIT_BYTES = 4 << 20
 
@@ -49,6 +50,13 @@ def truncate_large_snapshots(monkeypatch: pytest.MonkeyPatch) -> None:
         restore(store, KeyValueStore(kept, other.sessions()))
 
     monkeypatch.setattr(KeyValueStore, "replace", restore_a_part)
+
+
+def refuse_large_snapshots(monkeypatch: pytest.MonkeyPatch) -> None:
+    verify = Incoming.verified_snapshot
+    monkeypatch.setattr(
+        Incoming, "verified_snapshot", lambda sent: verify(sent) if sent.received <= GRPC_LIMIT_BYTES else None
+    )
 
 
 def keep_the_old_members(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -55,6 +55,13 @@ def test_a_system_gets_as_much_as_it_supports(name: str, lacking: tuple[str, ...
     assert {op.request.function for op in run.stored.evidence().history}.isdisjoint(lacking)
 
 
+def test_a_node_that_cannot_install_a_large_snapshot_is_not_cured_by_a_smaller_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    snapshot_bugs.refuse_large_snapshots(monkeypatch)
+    assert run_round("large_snapshot", tmp_path).verdict is Verdict.OUTAGE
+
+
 def largest_value(run: Run) -> int:
     return max(len(op.request.value) for op in run.stored.evidence().history if isinstance(op.request, Put))
 
