@@ -8,6 +8,7 @@ from dataclasses import replace
 from bench.checkers.fault_coverage import bypass_reason
 from bench.checkers.preconditions import precondition_of
 from bench.checkers.suspects import LOSSES, OLD_READS, serving_node_notes, signature_of
+from bench.core.analysis.errors import prompt_error
 from bench.core.analysis.periods import (
     STATUS_LAG_S,
     Period,
@@ -290,9 +291,9 @@ def _machine_notes(result: CheckResult, evidence: Evidence, at_s: float) -> Iter
     for stall in stalls[-MAX_NOTES_OF_A_KIND:]:
         yield f"until {stall.at_s:.4f} the bench {stall.phrase}"
 
-    # A lack of CPU can explain a missed deadline, but no wrong response.
+    # A lack of CPU can explain a missed deadline, but neither a wrong response nor a prompt error.
     loads = [load for load in evidence.records(Overloaded) if recent_s <= load.at_s <= at_s]
-    if loads and result.verdict is Verdict.OUTAGE:
+    if loads and result.verdict is Verdict.OUTAGE and not prompt_error(result, evidence):
         yield f"the machine had a load average of {loads[-1].load_per_core:.0f} per core; replay when it is idle"
 
 

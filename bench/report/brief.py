@@ -19,7 +19,7 @@ from bench.core.verdict import CheckResult, Verdict, signature
 from bench.report import terminal
 from bench.report.causes import Explanation
 from bench.report.link_lanes import link_clues
-from bench.report.log_excerpts import LINES, application_excerpts, node_excerpt, read_log
+from bench.report.log_excerpts import LINES, application_excerpts, error_excerpt, node_excerpt, read_log
 from bench.report.run_view import RunView
 from bench.report.stacks import MAX_STACKS, stuck_nodes
 from bench.runs import store
@@ -36,6 +36,7 @@ MAX_DETAILS = 4
 MAX_OUTAGE_DETAILS = 6
 """Enough for all responses of the node that should have served."""
 MAX_FAULTS = 6
+MAX_ERRORS = 3
 
 
 def height(lines: Iterable[str]) -> int:
@@ -149,7 +150,9 @@ def _evidence(view: RunView, result: CheckResult, explanation: Explanation | Non
     needs_logs = explanation is None or (view.run.manifest.backend == "live" and result.anomaly not in OLD_READS)
     if set(result.nodes).intersection(view.evidence.applications):
         needs_logs = False
-    logs = _node_logs(view, result, rows if explanation is None else rows / 2) if needs_logs else []
+    logs = terminal.sections(error_excerpt(view.evidence, result, 0 if math.isinf(rows) else MAX_ERRORS))
+    if needs_logs:
+        logs += _node_logs(view, result, (rows if explanation is None else rows / 2) - height(logs))
     causes = events(explanation, rows - height(logs)) if explanation else []
     return [*causes, *terminal.sections(application_excerpts(view.log, view.evidence, result)), *logs]
 

@@ -5,6 +5,7 @@ import re
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace
+from functools import cache, partial
 from pathlib import Path
 
 from msgspec import structs, to_builtins
@@ -15,7 +16,7 @@ from bench.core.text.events import of_operators, of_timeline
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import CheckResult, first_violation
 from bench.report import page, terminal
-from bench.report.log_excerpts import node_excerpt
+from bench.report.log_excerpts import error_excerpt, node_excerpt
 from bench.report.redaction import has_credentials, redact, redact_source
 from bench.report.run_view import RunView, view_of
 from bench.runs import case_file, store
@@ -69,7 +70,7 @@ def export(run: StoredRun, folder: Path) -> list[str]:
         names[round_file.parent] = str(OWN)
     if source:
         names[source.parent] = str(SYSTEM)
-    view = _with_redacted_log(view, names)
+    view = _with_redacted_texts(view, names)
     issue = _issue(view, result, config, round_file, command=command, builds=builds)
     script = f'{USE_CLONE}\ncd "$(dirname "$0")" && exec {command} "$@"\n'
     return [*_write_files(view, folder, names, {"ISSUE.md": issue, SCRIPT: script}), *copies]
@@ -78,7 +79,7 @@ def export(run: StoredRun, folder: Path) -> list[str]:
 def _export_evidence(view: RunView, folder: Path) -> list[str]:
     """Export only the report and logs, if the run has no violation or cannot be replayed. Return the file names."""
     names = {view.run.folder.absolute(): "RUN"}
-    return _write_files(_with_redacted_log(replace(view, case=None), names), folder, names, {})
+    return _write_files(_with_redacted_texts(replace(view, case=None), names), folder, names, {})
 
 
 def _why_no_replay(run: StoredRun, case: Case | None) -> str | None:
@@ -107,10 +108,16 @@ def _portable_view(view: RunView, case: Case | None, system: str, round_file: Pa
     return replace(view, run=StoredRun(view.run.folder, portable), case=case.on(system) if case else None)
 
 
-def _with_redacted_log(view: RunView, names: Mapping[Path, str]) -> RunView:
-    """Return `view` with its log passed through `redact`, before escaping or shortening can disguise a secret."""
+def _with_redacted_texts(view: RunView, names: Mapping[Path, str]) -> RunView:
+    """Return `view` with its log and errors redacted, before escaping or shortening can disguise a secret."""
     messages = redact("\n".join(line.message for line in view.log), names).split("\n")
-    return replace(view, log=[line._replace(message=text) for line, text in zip(view.log, messages, strict=False)])
+    log = [line._replace(message=text) for line, text in zip(view.log, messages, strict=False)]
+    redacted = cache(partial(redact, folders=names))
+    history = []
+    for op in view.evidence.history:
+        response = op.response._replace(reason=redacted(op.reason), message=redacted(op.response.message))
+        history.append(structs.replace(op, response=response))
+    return replace(view, log=log, evidence=replace(view.evidence, history=tuple(history)))
 
 
 def _write_files(view: RunView, folder: Path, names: Mapping[Path, str], extra: Mapping[str, str]) -> list[str]:
@@ -212,5 +219,5 @@ def _issue(
         until_s=result.at_s or view.evidence.end_s,
         rounds=list(view.evidence.records(RoundEnded)),
         events=sorted(events, key=lambda event: event.at_s),
-        log=terminal.sections(excerpt.sections),
+        log=terminal.sections(error_excerpt(view.evidence, result) | excerpt.sections),
     )

@@ -1,4 +1,4 @@
-"""The log lines relevant to a result: a panic with its stack, or what is new since the fault.
+"""The log lines relevant to a result: a panic with its stack, or what is new since the fault. Also new errors.
 
 A line is new if its pattern is: its words, without numbers, IDs and paths. Access logs and heartbeats have the same
 patterns before and after a fault, so they drop out however many they are.
@@ -13,9 +13,10 @@ from typing import NamedTuple
 from bench.checkers.logs import CAUSE, COLOUR, LogPatterns, readable
 from bench.checkers.notes import causes_since_s
 from bench.checkers.waivers import LATE_LINES_S
+from bench.core.analysis.errors import WORD, by_error, is_ordinary
 from bench.core.analysis.periods import fault_periods
 from bench.core.evidence import Evidence, LogLine
-from bench.core.text.phrases import without_middle
+from bench.core.text.phrases import error, without_middle
 from bench.core.timeline import Ready, Started
 from bench.core.verdict import CheckResult, Verdict
 from bench.runs.store import StoredRun
@@ -38,7 +39,6 @@ PYTHON_LIBRARY_FRAME = re.compile(r'  File ".*/lib/python3[.\d]*/(?!\w+-packages
 RUST_RUNTIME_FRAME = re.compile(r"\s*\d+: +(0x\w+ - )?(<?(std|core|alloc)::|_*rust(_begin|c\b)|<\S+ as core::)")
 TIMESTAMP = re.compile(r"\[?(\d{4}[-/]\d\d[-/]\d\d[T ]|\d\d \w{3} \d{4} )\d\d:\d\d:\d\d[\d.,:+Z-]*\]?\s+")
 MAX_COMPARED_CHARS = 500
-WORD = re.compile(r"(?<![\w/-])[^\W\d]++(?:-[^\W\d]++)*+(?![\w/-])")
 JSON_MESSAGE = re.compile(r'"@?(?:level|msg|message|err|error)": ?"([^"\\]*(?:\\.[^"\\]*)*)')
 STACK_FRAME = re.compile(r"\t|\s\s+[a-zF]|Traceback |goroutine \d+ |created by |\S+\((\W*0x.*|\.\.\.)?\)$")
 """The lines of a stack trace in Java, Node.js, Python or Go, except for its error."""
@@ -63,7 +63,7 @@ class Excerpt(NamedTuple):
 def log_excerpts(run: StoredRun, evidence: Evidence, result: CheckResult | None) -> dict[str, list[str]]:
     """Return {heading: lines} from node and application logs, up to the time of `result` or the scenario's end."""
     log = list(read_log(run))
-    of_nodes = node_excerpt(log, evidence, result).sections
+    of_nodes = error_excerpt(evidence, result) | node_excerpt(log, evidence, result).sections
     of_applications = application_excerpts(log, evidence, result)
     if result and result.verdict is Verdict.FAILED:  # The user's own assertion is about the user's own programs.
         return of_applications | of_nodes
@@ -84,6 +84,28 @@ def application_excerpts(
         if lines := [line for line in log if line.node == name and line.at_s <= until_s + LATE_OUTPUT_S]:
             excerpts[f"the last lines of {name}"] = list(map(_format, lines[-APPLICATION_LINES:]))
     return excerpts
+
+
+def error_excerpt(evidence: Evidence, result: CheckResult | None, limit: int = 0) -> dict[str, list[str]]:
+    """Return {heading: lines} with the first response of each error text before `result`, even before any fault.
+
+    With a `limit`, the latest texts are preferred, and the ordinary errors of a failover are left out.
+    """
+    until_s = _end_s(evidence, result)
+    groups = list(by_error(op for op in evidence.history if op.completed_s <= until_s).values())
+    unusual = [failed for failed in groups if not is_ordinary(failed[0].response)]
+    ordinary = [failed for failed in groups if is_ordinary(failed[0].response) and failed[0].response.message]
+    ranked = unusual if limit else [*ordinary, *unusual]
+    kept = sorted(ranked[-(limit or LINES) :], key=lambda failed: failed[0].completed_s)
+    lines = []
+    for first, *others in kept:
+        text = without_middle(" ".join(error(first.response).split()), MAX_LINE_CHARS)
+        count = f" ({len(others) + 1} like this)" if others else ""
+        lines.append(f"{first.completed_s:9.4f}  {first.node}: {text}{count}")
+    heading = "errors in responses, each at its first time"
+    if len(kept) < len(ranked):
+        heading += f" ({len(kept)} of {len(ranked)})"
+    return {heading: lines} if lines else {}
 
 
 def node_excerpt(log: Sequence[LogLine], evidence: Evidence, result: CheckResult | None, limit: int = 0) -> Excerpt:

@@ -34,7 +34,7 @@ from bench.report.chart import MAX_NAMED_FAULTS, violation_name
 from bench.report.drawing import svg
 from bench.report.fault_bars import FaultSummary, faults_before
 from bench.report.link_lanes import link_clues
-from bench.report.log_excerpts import application_excerpts, node_excerpt
+from bench.report.log_excerpts import application_excerpts, error_excerpt, node_excerpt
 from bench.report.log_panel import log_panel
 from bench.report.run_view import RunView, view_of
 from bench.report.shapes import Chart
@@ -160,11 +160,12 @@ def _screen(view: RunView, results: Sequence[CheckResult]) -> Screen:
     # A simulated node logs only its events, which the explanation has.
     excerpt = node_excerpt(view.log if view.run.manifest.backend == "live" else (), evidence, first)
     output = application_excerpts(view.log, evidence, first) if view.with_applications else {}
+    errors = error_excerpt(evidence, first) if first and first.verdict.is_failure else {}
     screen = Screen(
         results,
         view.chart_with(explanation),
         events=explanation.events if explanation else list(of_faults(evidence.timeline)),
-        clues=output | excerpt.sections | link_clues(results, evidence),
+        clues=output | errors | excerpt.sections | link_clues(results, evidence),
         stacks=stuck_nodes(results, evidence, limit=None),
         cause_s=excerpt.at_s,
         opens_at_s=evidence.end_s,

@@ -7,13 +7,12 @@ from collections.abc import Iterable, Sequence
 from pathlib import PurePath
 from typing import NamedTuple
 
+from bench.core.analysis.stacks import OWN_FRAMES
 from bench.core.timeline import Stack
 
 TIMEOUT_S = 10.0
 """The time for the dump of one process."""
 MAX_DEPTH = 64
-OWN_FRAMES = 4
-"""The number of the program's own frames that identify a stack."""
 VOLATILE = re.compile(r"0x[0-9a-f]+\??")
 """Addresses, which differ between equal stacks."""
 

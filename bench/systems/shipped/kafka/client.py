@@ -37,7 +37,7 @@ def leader(_: Client, fields: dict[str, str]) -> int | None:
         connection.sendall(struct.pack(">i", len(METADATA_REQUEST)) + METADATA_REQUEST)
         with connection.makefile("rb") as stream:
             response = stream.read(int.from_bytes(stream.read(4)))
-    _, found, topic = response.partition(TOPIC_NAME)
+    _header, found, topic = response.partition(TOPIC_NAME)
     if not found:
         raise ConnectionError("the response has no topic")
     _is_internal, partitions = struct.unpack_from(">?i", topic)

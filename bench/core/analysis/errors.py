@@ -1,0 +1,50 @@
+"""The error texts with which the nodes responded to clients."""
+
+import re
+from collections import Counter, defaultdict
+from collections.abc import Iterable
+
+from bench.core.evidence import Evidence
+from bench.core.operations import Access, Operation, Response
+from bench.core.text import phrases
+from bench.core.verdict import CheckResult, Verdict
+
+WORD = re.compile(r"(?<![\w/-])[^\W\d]++(?:-[^\W\d]++)*+(?![\w/-])")
+"""A word that is no number, ID or path."""
+ORDINARY = re.compile(
+    r"(?i)time(d )?out|deadline|connect|broken ?pipe|\bEOF\b|no response|not running|unavailable|busy|overload"
+    r"|too many requests|(no|not( an?| the)?|unknown)[ _]?(known )?(leader|quorum|majority|primary)"
+    r"|leader(ship)?[ _](change|lost|unknown)|^status (408|429|50[234])$"
+)
+"""A correct cluster gives these errors during any failover, and on a busy machine."""
+
+
+def is_ordinary(response: Response) -> bool:
+    """Return whether the error says only that the node was unreachable, slow or without a leader."""
+    text = phrases.error(response)
+    return not text or bool(response.redirect_to or ORDINARY.search(text))
+
+
+def by_error(operations: Iterable[Operation]) -> dict[str, list[Operation]]:
+    """Group the unserved reads and writes by their error without its numbers, IDs and paths, the earliest first."""
+    groups = defaultdict(list)
+    for op in sorted(operations, key=lambda op: op.completed_s):
+        if not op.is_final and op.request.access is not Access.ADMIN:
+            status = op.reason if op.reason.startswith("status ") else " ".join(WORD.findall(op.reason))
+            groups[" ".join([status, *WORD.findall(op.response.message)])].append(op)
+    return groups
+
+
+def prompt_error(outage: CheckResult, evidence: Evidence) -> str:
+    """Return the most common error that the nodes gave at once during the outage, unless it is ordinary, or else "".
+
+    Neither a busy machine nor a failover explains such an error.
+    """
+    if outage.verdict is not Verdict.OUTAGE or outage.since_s is None or outage.at_s is None:
+        return ""
+    halfway_s = (outage.since_s + outage.at_s) / 2  # The first errors may be those of the fault itself.
+    prompt_s = evidence.settings.client_timeout_s / 2
+    sent = (op for op in evidence.history if halfway_s <= op.invoked_s <= outage.at_s)
+    prompt = (op for op in sent if op.completed_s - op.invoked_s < prompt_s and not is_ordinary(op.response))
+    counts = Counter({error: len(failed) for error, failed in by_error(prompt).items()})
+    return next((error for error, _ in counts.most_common(1)), "")
