@@ -13,7 +13,7 @@ from bench.cluster.backend.protocol import Stacks
 from bench.core.timeline import DumpReason, StacksDumped, select
 from bench.core.verdict import Verdict
 from bench.systems.stacks.python import has_event_loop
-from bench.systems.stacks.runtimes import threads_of
+from bench.systems.stacks.runtimes import Dump, dump_of
 from bench.systems.stacks.threads import NoStacksError, as_text, counted_stacks, from_text
 from faults.phrases import counted
 
@@ -54,13 +54,13 @@ class LiveStacks(Stacks):
         try:
             text = self._state.system.stacks(node.plan)
             may_stop = dump_reason is not DumpReason.HEALTH
-            threads = threads_of(node.pids(), may_stop=may_stop) if text is None else from_text(text)
+            threads, problems = dump_of(node.pids(), may_stop=may_stop) if text is None else Dump(from_text(text), [])
         except NoStacksError as error:
             dumped = StacksDumped(at_s, name, dump_reason, problem=str(error))
         else:
             file = node.plan.folder / f"stacks-{at_s:.1f}-{dump_reason}.txt"
             file.write_text(text or as_text(threads))
-            problem = NO_TASKS if has_event_loop(threads) else ""
+            problem = "; ".join([*problems, NO_TASKS] if has_event_loop(threads) else problems)
             path = str(file.relative_to(self._state.recording.folder))
             dumped = StacksDumped(at_s, name, dump_reason, counted_stacks(threads), path, problem)
         self._state.timeline.record(dumped)
@@ -71,7 +71,7 @@ class LiveStacks(Stacks):
             if not self._processes.is_running(name):
                 return []
             try:
-                threads = threads_of(self._processes.program(name).pids())
+                threads, problems = dump_of(self._processes.program(name).pids())
             except NoStacksError as error:
                 return [f"no stacks of {name}: {error}"]
         lines = []
@@ -80,7 +80,7 @@ class LiveStacks(Stacks):
             lines.append(f"{counted(stack.count, 'thread')} of {name}: {inside}{' < '.join(stack.frames)}")
         if has_event_loop(threads):
             lines.append("a waiting asyncio task has no thread, and is not shown")
-        return lines
+        return [*lines, *problems]
 
     def dump_at_outages(self, stopping: threading.Event) -> None:
         """Dump the nodes' thread stacks at each outage until `stopping`. Dumping sooner could itself cause one."""

@@ -13,6 +13,7 @@ import psutil
 from bench.systems.stacks import go, jvm, native, python
 from bench.systems.stacks.threads import NoStacksError, Thread
 from faults.host import host
+from faults.phrases import listed
 from faults.processes import launcher, proc, tracing
 
 WRAPPERS = re.compile(r"(ba|da|z)?sh|busybox|cat|env|sleep|tail|tee|timeout")
@@ -67,40 +68,55 @@ def runtime_of(pid: int) -> Runtime:
 
 
 def program_pids(pids: Iterable[int]) -> list[int]:
-    """Return up to `MAX_PROCESSES` of `pids`, leaving out wrappers such as shells and the bench's launcher."""
+    """Return `pids` without wrappers such as shells and the bench's launcher."""
     own = []
     for pid in pids:
         argv = proc.read(f"{pid}/cmdline").decode(errors="replace").split("\0")
-        name = proc.read(f"{pid}/comm").decode(errors="replace").strip()
-        if any(argv) and not WRAPPERS.fullmatch(name) and launcher.__file__ not in argv:
+        if any(argv) and not WRAPPERS.fullmatch(_name_of(pid)) and launcher.__file__ not in argv:
             own.append(pid)
-    return own[:MAX_PROCESSES]
+    return own
 
 
 def attach_commands(pids: Iterable[int]) -> list[str]:
     """Return a shell command that attaches a debugger to each of a node's programs, and permit tracing them."""
     commands = []
-    for pid in program_pids(pids):
+    for pid in program_pids(pids)[:MAX_PROCESSES]:
         with contextlib.suppress(NoStacksError, OSError, psutil.Error):  # It has just exited.
             tracing.allow(pid)
             commands.append(runtime_of(pid).debugger(pid))
     return commands
 
 
-def threads_of(pids: Iterable[int], *, may_stop: bool = True) -> list[Thread]:
+class Dump(NamedTuple):
+    threads: list[Thread]
+    problems: list[str]
+    """A line for each process whose threads are missing."""
+
+
+def dump_of(pids: Iterable[int], *, may_stop: bool = True) -> Dump:
     """Dump a node's threads, or raise NoStacksError. Without `may_stop`, skip processes that gdb would pause."""
     if reason := host.LACKS.get("stacks"):
         raise NoStacksError(reason)
     threads = []
-    problems = []
-    for pid in program_pids(pids):
+    errors = {}
+    programs = program_pids(pids)
+    for pid in programs[:MAX_PROCESSES]:
+        name = f"{_name_of(pid)} (process {pid})"
         try:
             runtime = runtime_of(pid)
             if may_stop or runtime is not NATIVE:
                 threads += [thread._replace(name=f"{thread.name}, in process {pid}") for thread in runtime.threads(pid)]
         except (NoStacksError, OSError, psutil.Error) as error:
-            problems.append(str(error))
+            errors[name] = str(error)
     if not threads:
-        problem = next(iter(problems), "it has no process that the bench can read")
+        problem = next(iter(errors.values()), "it has no process that the bench can read")
         raise NoStacksError(f"{problem}; you can also add an action `stacks` to your own config (see `extends`)")
-    return threads
+    problems = [f"{name} could not be read: {error}" for name, error in errors.items()]
+    if unread := programs[MAX_PROCESSES:]:
+        names = listed(sorted(set(map(_name_of, unread))))
+        problems.append(f"only {MAX_PROCESSES} processes are read, which leaves out some of {names}")
+    return Dump(threads, problems)
+
+
+def _name_of(pid: int) -> str:
+    return proc.read(f"{pid}/comm").decode(errors="replace").strip()

@@ -76,7 +76,10 @@ def output_of(argv: Sequence[str]) -> str:
     """Run a tool such as gdb, and return its stdout. Raises NoStacksError if it fails or exceeds `TIMEOUT_S`."""
     tool = PurePath(argv[0]).name
     try:
-        done = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=TIMEOUT_S, check=False)
+        # In a session of its own, the tool gets no Ctrl-C from the terminal.
+        done = subprocess.run(
+            argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=TIMEOUT_S, check=False, start_new_session=True
+        )
     except subprocess.TimeoutExpired:
         raise NoStacksError(f"{tool} did not finish within {TIMEOUT_S:g} s") from None
     if done.returncode:

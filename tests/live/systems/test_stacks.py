@@ -1,6 +1,8 @@
 """The bench finds where a program of any runtime is stuck, and the program keeps running."""
 
 import os
+import shlex
+import shutil
 import subprocess
 import sys
 from collections.abc import Callable, Iterator, Sequence
@@ -12,7 +14,7 @@ import pytest
 
 from bench.backends.live.waiting import wait_until
 from bench.core.timeline import Stack
-from bench.systems.stacks.runtimes import attach_commands, threads_of
+from bench.systems.stacks.runtimes import attach_commands, dump_of
 from bench.systems.stacks.threads import NoStacksError, counted_stacks
 from faults.processes import tracing
 from faults.processes.managed import ManagedProcess, launch_program
@@ -51,7 +53,7 @@ def assert_stuck_at(process: ManagedProcess, expected: Sequence[tuple[int, str]]
     stacks: list[Stack] = []
 
     def has_all() -> bool:
-        stacks[:] = counted_stacks(threads_of(process.pids()))
+        stacks[:] = counted_stacks(dump_of(process.pids()).threads)
         return all(
             any(stack.count == count and text in stack.frames[0] for stack in stacks) for count, text in expected
         )
@@ -69,7 +71,7 @@ def test_python_shows_its_threads(start: Start) -> None:
 def test_nodejs_has_a_debugger_but_no_stacks(start: Start) -> None:
     process = start("node", "-e", "console.log('ready'); setInterval(() => {}, 1000)")
     with pytest.raises(NoStacksError, match="add an action `stacks`"):
-        threads_of(process.pids())
+        dump_of(process.pids())
     assert attach_commands(process.pids()) == [f"node inspect -p {process.pids()[-1]}"]
 
 
@@ -87,7 +89,7 @@ def test_go_shows_inlined_and_running_functions(options: Sequence[str], start: S
     subprocess.run(["go", "build", *options, "-o", tmp_path / "stuck", "stuck.go"], cwd=STUCK, check=True)
     process = start(tmp_path / "stuck")
     assert_stuck_at(process, [(3, "main.waitForLock (stuck.go:13)"), (1, "main.spin (stuck.go:")])
-    dumps = [threads_of(process.pids()) for _ in range(20)]
+    dumps = [dump_of(process.pids()).threads for _ in range(20)]
     whole = [thread for dump in dumps for thread in dump if "main.tick" in (frame.function for frame in thread.frames)]
     assert len(whole) >= 18, "a goroutine that woke up during the dump lost its frames"  # It may be in the scheduler.
 
@@ -104,13 +106,47 @@ def test_a_native_program_without_gdb_says_what_to_add(start: Start, monkeypatch
     process = start("perl", "-e", "$| = 1; print 'ready'; sleep")
     monkeypatch.setenv("PATH", "")
     with pytest.raises(NoStacksError, match="needs gdb; install it; you can also add an action `stacks`"):
-        threads_of(process.pids())
+        dump_of(process.pids())
 
 
 @pytest.mark.long
 def test_gdb_shows_a_native_program(start: Start) -> None:
     require_program("gdb")
     assert_stuck_at(start("perl", "-e", "$| = 1; print 'ready'; sleep"), [(1, "Perl_pp_sleep")])
+
+
+def test_a_process_that_cannot_be_read_is_named(start: Start, monkeypatch: pytest.MonkeyPatch) -> None:
+    native = start("perl", "-e", "$| = 1; print 'native'; sleep", sign="native")
+    readable = start(sys.executable, STUCK / "stuck.py")
+    monkeypatch.setenv("PATH", "")
+
+    threads, (problem,) = dump_of([*native.pids(), *readable.pids()])
+
+    assert threads
+    assert problem == f"perl (process {native.pids()[-1]}) could not be read: a native program needs gdb; install it"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("ending", ["shell kill -KILL $PPID", "shell kill -STOP {pid}; kill -KILL $PPID"])
+def test_a_program_survives_the_death_of_gdb(
+    ending: str, start: Start, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    require_program("gdb")
+    go_on = tmp_path / "go-on"
+    waits = f"$| = 1; print 'ready'; select(undef, undef, undef, 0.01) until -e '{go_on}'"
+    process = start("perl", "-e", f"{waits}; require POSIX; print 'loaded a library'; sleep")
+    commands = ["set breakpoint always-inserted on", "break dlopen", ending.format(pid=process.pids()[-1])]
+    options = shlex.join(f"--eval-command={command}" for command in commands)
+    dying_gdb = tmp_path / "gdb"
+    dying_gdb.write_text(f'#!/bin/sh\nexec {shutil.which("gdb")} "$@" {options}\n')
+    dying_gdb.chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}{os.pathsep}{os.environ['PATH']}")
+
+    with pytest.raises(NoStacksError, match="gdb failed"):
+        dump_of(process.pids())
+
+    go_on.touch()
+    wait_until(lambda: "loaded a library" in (tmp_path / "output").read_text(), "the program continues")
 
 
 @pytest.mark.skipif(os.uname().machine != "x86_64", reason="this uses the registers of x86-64")
