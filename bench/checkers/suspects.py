@@ -3,9 +3,11 @@
 Roles appear only in notes, because a poll may or may not have seen a change of role in time.
 """
 
+import hashlib
 import itertools
 from collections.abc import Iterator
 
+from bench.core.analysis.errors import prompt_error
 from bench.core.analysis.periods import (
     STATUS_LAG_S,
     Period,
@@ -13,6 +15,7 @@ from bench.core.analysis.periods import (
     fault_periods,
     with_permanent_strands,
 )
+from bench.core.analysis.stacks import most_crowded_stack
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
 from bench.core.timeline import Started, Status
@@ -144,6 +147,14 @@ def signature_of(result: CheckResult, evidence: Evidence, since_s: float, at_s: 
     around = [period for period in periods if period.overlaps(since_s, at_s)]
     kinds = dict.fromkeys(period.kind for period in sorted(around, key=_rank))
     return FailureSignature(known.symptom, place, tuple(kinds))
+
+
+def fingerprint_of(result: CheckResult, evidence: Evidence) -> str:
+    """Return the `CheckResult.fingerprint` of a violation. It is a hash, because an error text may hold a secret."""
+    if result.verdict is not Verdict.OUTAGE:
+        return ""
+    text = prompt_error(result, evidence) or most_crowded_stack(result, evidence)
+    return hashlib.sha256(text.encode(errors="replace")).hexdigest()[:12] if text else ""
 
 
 def _rank(period: Period) -> int:

@@ -78,6 +78,7 @@ def stored_violation(result: CheckResult, coverage: Coverage, ignored: Collectio
         signature=signature(result),
         reason=result.reason,
         precondition=result.precondition,
+        fingerprint=result.fingerprint,
         round=name,
         needs_precondition=_needs_precondition(_executions(coverage, name), default=True),
         ignored=tuple(ignored),
@@ -87,19 +88,15 @@ def stored_violation(result: CheckResult, coverage: Coverage, ignored: Collectio
 def find_in(results: Sequence[CheckResult], wanted: StoredViolation) -> CheckResult | None:
     """Return the result that reproduces the `wanted` violation (same verdict, symptom and cause), or None.
 
-    An exact signature match wins. Side effects (`is_secondary`) count only if no other result has that verdict.
+    The same name always counts, and wins. Side effects (`is_secondary`) count only if nothing else has that verdict.
     """
     name = str(wanted.signature)
     violations = [result for result in by_precedence(results) if result.verdict == wanted.verdict]
     primary = [result for result in violations if not result.is_secondary] or violations
-    with_symptom = (found for found in primary if _has_symptom(found, wanted.signature))
-    alike = (found for found in with_symptom if _has_cause(found, wanted.signature) and _is_same_phase(found, wanted))
-    repeats = (
-        found
-        for found in alike
-        if str(signature(found)) == name or not is_covered(str(signature(found)), wanted.ignored)
-    )
-    return min(repeats, key=lambda result: str(signature(result)) != name, default=None)
+    if same_name := next((found for found in primary if str(signature(found)) == name), None):
+        return same_name
+    alike = (found for found in primary if _has_symptom(found, wanted.signature) and _has_cause(found, wanted))
+    return next((found for found in alike if not is_covered(str(signature(found)), wanted.ignored)), None)
 
 
 def _has_symptom(result: CheckResult, wanted: FailureSignature) -> bool:
@@ -108,28 +105,24 @@ def _has_symptom(result: CheckResult, wanted: FailureSignature) -> bool:
     return signature(result).symptom == wanted.symptom
 
 
-def _has_cause(result: CheckResult, wanted: FailureSignature) -> bool:
-    """Return whether `result` can have the same cause as the `wanted` failure: they share a place or a fault."""
+def _has_cause(result: CheckResult, wanted: StoredViolation) -> bool:
+    """Return whether `result` can have the same cause as `wanted`: they share a place, a fault or a fingerprint."""
     found = signature(result)
-    if wanted.place in (ISOLATED, CONNECTED):
-        return found.place == wanted.place
-    if not wanted.faults:
-        return True
-    if not found.faults:  # A wrong response may need no fault. An outage without one is a different bug.
-        return result.verdict is not Verdict.OUTAGE
-    return not set(wanted.faults).isdisjoint(found.faults)
+    faults = wanted.signature.faults
+    if wanted.signature.place in (ISOLATED, CONNECTED):
+        return found.place == wanted.signature.place
+    if result.verdict is Verdict.OUTAGE:
+        has_same_fingerprint = bool(wanted.fingerprint) and result.fingerprint == wanted.fingerprint
+        # A busy machine causes outages without a fault, and another bug may cause one at the final restart.
+        if not found.faults or ("kill" not in faults and _follows_restart(result)):
+            return has_same_fingerprint or not (faults or found.faults)
+    return not (faults and found.faults) or not set(faults).isdisjoint(found.faults)
 
 
-def _is_same_phase(result: CheckResult, wanted: StoredViolation) -> bool:
-    """Return False for an outage of the healed cluster, unless the `wanted` one was such an outage too."""
-    found = result.precondition
-    if result.verdict is not Verdict.OUTAGE or not (wanted.precondition and found) or found.during:
-        return True
-    if set(signature(result).faults) - set(found.faults):  # A precondition lists no fault that is still active.
-        return True
-    # A case ends with a restart of all nodes. A cluster that does not survive it has another bug.
-    follows_restart = found.requests and "kill" in found.faults and "kill" not in wanted.signature.faults
-    return not (wanted.precondition.during or follows_restart)
+def _follows_restart(outage: CheckResult) -> bool:
+    """Return whether requests went unserved after a kill, although no fault was active any more."""
+    found = outage.precondition
+    return found is not None and bool(found.requests) and "kill" in found.faults and not found.during
 
 
 def with_rate(case: Case, runs: Sequence[Run], unfinished: int = 0) -> Case:
@@ -334,9 +327,7 @@ class Reproduction:
         """Return a phrase for the deciding attempt, if that ran the original case or had another violation."""
         if self.outcome is ReplayOutcome.FAILED:
             other, *_ = self._violations_of(self.failed[0])
-            is_later = not _is_same_phase(other, self._violation) and _has_symptom(other, self._violation.signature)
-            phase = ", with all faults healed" if is_later else ""
-            return f"an attempt had another violation, {other.verdict} '{signature(other)}'{phase}"
+            return f"an attempt had another violation, {other.verdict} '{signature(other)}'"
         if self._original and self._original.outcome is ReplayOutcome.REPRODUCED:
             return "the original case (before shrinking) still fails"
         return None

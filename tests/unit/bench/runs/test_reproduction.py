@@ -105,17 +105,25 @@ def test_the_case_as_it_was_found_has_the_last_word(original: Run, answer: Repla
     assert ("was not reproduced" in reproduction.lines()[0]) == (not reproduction.failed)
 
 
-@pytest.mark.parametrize(
-    ("found", "answer"),
-    [
-        (Precondition(faults=("pause", "cut"), during=("pause",)), ReplayOutcome.REPRODUCED),
-        (Precondition(faults=("pause", "cut")), ReplayOutcome.FAILED),
-        pytest.param(Precondition(), ReplayOutcome.REPRODUCED, id="stopped before the heal"),
-    ],
-)
-def test_an_outage_after_the_heal_is_another_bug(found: Precondition, answer: ReplayOutcome) -> None:
+@pytest.mark.parametrize("during", [("pause",), ()])
+def test_an_outage_of_the_same_name_is_the_same_before_and_after_the_heal(during: tuple[str, ...]) -> None:
     kept = stored_violation(replace(STUCK, precondition=Precondition(during=("pause",))), Coverage())
-    assert replayed([run(replace(STUCK, precondition=found))], kept).outcome is answer
+    again = replace(STUCK, precondition=Precondition(faults=("pause", "cut"), during=during))
+    assert replayed([run(again)], kept).outcome is ReplayOutcome.REPRODUCED
+
+
+@pytest.mark.parametrize(
+    ("kept", "found", "answer"),
+    [("a", "a", ReplayOutcome.REPRODUCED), ("a", "b", ReplayOutcome.FAILED), ("", "", ReplayOutcome.FAILED)],
+)
+@pytest.mark.parametrize("faults", [(), ("kill",)], ids=["no fault", "the final restart"])
+def test_an_outage_without_its_fault_is_the_same_only_with_its_fingerprint(
+    kept: str, found: str, answer: ReplayOutcome, faults: tuple[str, ...]
+) -> None:
+    wanted = stored_violation(replace(STUCK, fingerprint=kept), Coverage())
+    again = replace(STUCK, signature=FailureSignature("no writes", faults=faults), fingerprint=found)
+    again = replace(again, precondition=Precondition(faults=faults, requests="write load"))
+    assert replayed([run(again)], wanted).outcome is answer
 
 
 def test_the_case_as_it_was_found_cannot_choose_the_system() -> None:
