@@ -12,7 +12,15 @@ from bench.report.console import console, print_lines
 from bench.runs import store
 from bench.runs.folders import runs_path
 from bench.search.case_options import CaseOptions, find_case
-from bench.search.shrinker import SHRINK_S, OtherViolations, Shrinker, as_test_hint, failure_to_shrink, lacks_only_rate
+from bench.search.shrinker import (
+    SHRINK_S,
+    OtherViolations,
+    Shrinker,
+    advice_if_rare,
+    as_test_hint,
+    failure_to_shrink,
+    lacks_only_rate,
+)
 from faults.errors import UserError
 
 
@@ -46,3 +54,5 @@ def shrink_command(options: CaseOptions, source: str, round_file: str | None, li
     smallest, replay = Shrinker(out, runner, failed, others).shrink(limit_s, is_quick=limit_ms is None, reduces=reduces)
     print_run(out, smallest.finished_run, replay, smallest.result)
     print_lines(out, as_test_hint(smallest))
+    if advice := advice_if_rare(smallest.case, smallest.finished_run.stored.manifest.system):
+        print_lines(out, advice)

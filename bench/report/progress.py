@@ -41,13 +41,13 @@ class Progress:
             return "time is up, finishing"
         estimate_s = spent_s / self.share - spent_s if self.share else math.inf
         if estimate_s < left_s:
-            return f"about {_duration(estimate_s)} left"
+            return f"about {duration(estimate_s)} left"
         if math.isinf(left_s):
-            return f"{_duration(spent_s)} so far"
-        return f"{_duration(left_s)} left"
+            return f"{duration(spent_s)} so far"
+        return f"{duration(left_s)} left"
 
 
-def _duration(seconds: float) -> str:
+def duration(seconds: float) -> str:
     minutes, rest_s = divmod(round(seconds), 60)
     if minutes >= 60:
         return f"{minutes // 60} h {minutes % 60} min"

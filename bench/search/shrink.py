@@ -1,12 +1,13 @@
 """Shrinking of rounds and steps on real processes, where attempts are slow and failures intermittent.
 
-    many rounds ──> one round ──┬──> no modifier, or plain steps ──> fewer steps
-                                └──> the load alone, a smaller load, or fewer kinds of faults
+    many rounds ──> the load alone, or one round ──┬──> no modifier, or plain steps ──> fewer steps
+                                                   └──> a smaller load, or fewer kinds of faults
 
 Attempts run side by side, and each new one is derived from the smallest case so far.
 """
 
 import dataclasses
+import itertools
 import math
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import closing
@@ -14,6 +15,7 @@ from contextlib import closing
 from msgspec.structs import replace
 
 from bench.core import steps
+from bench.core.analysis.errors import prompt_error
 from bench.core.analysis.periods import likely_round
 from bench.core.case import Case, LoadSize, PlannedRound, Rounds, Settings
 from bench.core.steps import Step, Steps
@@ -31,6 +33,8 @@ ROUNDS_PER_ATTEMPT = 6
 RARE_FAILURE_FACTOR = 4
 """The factor on `ROUNDS_PER_ATTEMPT` for the most suspect round, in case its failure is rare."""
 LOAD_ALONE = (PlannedRound("contention"),)
+WRITES_PER_ROUND = 150
+"""About the number of writes in the round of `LOAD_ALONE`."""
 SMALL_LOAD = LoadSize(writers=3, value_bytes=0)
 USUAL_NODES = 3
 MANY_STEPS = 12
@@ -50,6 +54,8 @@ class ShrinkProgress:
     """Whether shrinking has finished: no further reduction preserves the violation."""
     larger: tuple[CaseResult, ...] = ()
     """The previous smallest results, as fallbacks in case `smallest` failed only by chance."""
+    may_need_no_fault: bool = True
+    """Whether the attempt without any fault is still to come."""
 
     @property
     def case(self) -> Case:
@@ -62,7 +68,8 @@ def shrink_case(
     """Shrink a failed case, and yield the progress after each attempt. `run_cases` must take its cases lazily."""
     wanted = failed.wanted
     progress = ShrinkProgress(failed)
-    waiting = list(_candidates(failed))
+    load_alone = _load_alone(failed)
+    waiting = list(_candidates(failed, load_alone))
     tried: set[Case] = set()
     running: set[Case] = set()
 
@@ -78,18 +85,25 @@ def shrink_case(
         had_several_rounds = has_several_rounds(progress.case)
         with closing(run_cases(untried())) as results:
             for result in results:
+                running.discard(result.case.with_violation(None))
                 repeat = result.find_recurrence(wanted)
                 if repeat and _is_sound(repeat, failed) and size(repeat.case) < size(progress.case):
                     progress = ShrinkProgress(repeat, progress.attempts, larger=(*progress.larger, progress.smallest))
-                    waiting[:] = _candidates(repeat)
-                progress = dataclasses.replace(progress, attempts=progress.attempts + 1)
+                    waiting[:] = (case for case in _candidates(repeat, load_alone) if case not in tried)
+                is_open = has_faults(progress.case) and not all(map(has_faults, (*waiting, *running)))
+                progress = dataclasses.replace(progress, attempts=progress.attempts + 1, may_need_no_fault=is_open)
                 yield progress
-                running.discard(result.case.with_violation(None))
-                if had_several_rounds and not has_several_rounds(progress.case):
+                if had_several_rounds and not has_several_rounds(progress.case) and not is_open:
                     break  # The attempts of the other rounds would hold their workers for long, and then pass.
                 if not waiting and all(size(case) >= size(progress.case) for case in running):
                     break  # The attempts that still run can no longer win.
-    yield dataclasses.replace(progress, minimal=True)
+    yield dataclasses.replace(progress, minimal=True, may_need_no_fault=False)
+
+
+def has_faults(case: Case) -> bool:
+    if isinstance(case.body, Steps):
+        return not all(map(_is_load, case.body.steps))
+    return tuple(case.body.entries) != LOAD_ALONE
 
 
 def has_several_rounds(case: Case) -> bool:
@@ -99,14 +113,15 @@ def has_several_rounds(case: Case) -> bool:
 def fallbacks(progress: ShrinkProgress) -> list[CaseResult]:
     """Return the smallest failing case, followed by larger ones to use if it does not fail reliably.
 
-    The larger ones are the first case made of steps, the last case made of rounds, and the first case with a single
-    round, which still has all its faults.
+    The larger ones are the first case made of steps, the last case made of rounds, and one that still has all its
+    faults: the first with a single round, or else the last with any fault.
     """
     failed = (*progress.larger, progress.smallest)
     with_steps = [result for result in failed if isinstance(result.case.body, Steps)]
     with_rounds = [result for result in failed if isinstance(result.case.body, Rounds)]
-    single = [result for result in with_rounds if len(result.case.body.entries) == 1]
-    chosen = (progress.smallest, *with_steps[:1], *with_rounds[-1:], *single[:1])
+    with_faults = [result for result in failed if has_faults(result.case)]
+    single = [result for result in with_faults if result in with_rounds and len(result.case.body.entries) == 1]
+    chosen = (progress.smallest, *with_steps[:1], *with_rounds[-1:], *(single[:1] or with_faults[-1:]))
     return list({result.case: result for result in map(_with_enough_rounds, chosen)}.values())
 
 
@@ -122,14 +137,20 @@ def _is_sound(repeat: CaseResult, found: CaseResult) -> bool:
     """Return whether shrinking can trust `repeat`, a smaller case's failure: no timeout or overload explains it.
 
     Accept a run only if none of its waits timed out. Accept a crash or an outage only if the machine was not
-    overloaded. Tolerate an overload or a round's timeout that the original failure, `found`, also had.
+    overloaded, or the nodes gave the error of the original failure, `found`. Tolerate an overload or a round's timeout
+    that `found` also had, but no overload as a stand-in for all of its faults.
     """
     if any(result.rule == FAILED_WAIT for result in repeat.finished_run.results):
         return False
     if _left_out(repeat.case) > _left_out(found.case) and all(ended.missed for ended in repeat.coverage.rounds):
         return False  # The round may wait for the effect of a fault that it no longer injects.
     if repeat.result.verdict is not Verdict.INVALID:
-        return not _was_overloaded(repeat) or _was_overloaded(found)
+        if not _was_overloaded(repeat):
+            return True
+        has_error = prompt_error(repeat.result, repeat.finished_run.stored.evidence())
+        if has_error and repeat.result.fingerprint == found.result.fingerprint:
+            return True
+        return _was_overloaded(found) and has_faults(repeat.case) == has_faults(found.case)
     if isinstance(repeat.case.body, Rounds):
         missed_before = {ended.round.name for ended in found.coverage.rounds if ended.missed}
         executed = repeat.coverage.rounds
@@ -150,20 +171,44 @@ def _was_overloaded(failed: CaseResult) -> bool:
 
 
 def size(case: Case) -> tuple[float, ...]:
-    """Return a sort key for the case's size: first steps alone, then steps with background clients, then rounds."""
+    """Return a sort key for the case's size. Any case without faults comes first.
+
+    Otherwise, steps alone precede steps with background clients, and those precede rounds.
+    """
     body = case.body
     if isinstance(body, Steps):
         waits_s = sum(step.seconds for step in body.steps if isinstance(step, steps.Wait))
-        return (0, _has_load(body), len(body.steps), case.settings != _default_settings(case.settings), waits_s)
+        has_settings = case.settings != _default_settings(case.settings)
+        return (has_faults(case), 0, _has_load(body), len(body.steps), has_settings, waits_s)
     assert isinstance(body, Rounds)
-    has_faults = body.rounds != LOAD_ALONE
     modifiers = sum(bool(planned.modifier) for planned in body.rounds)
     load = (body.load.writers, body.load.value_bytes)
-    return (1, len(body.rounds), has_faults, modifiers, body.nodes, -len(body.left_out), *load)
+    return (has_faults(case), 1, len(body.rounds), modifiers, body.nodes, -len(body.left_out), *load)
 
 
-def _candidates(failed: CaseResult) -> Iterator[Case]:
-    """Yield smaller cases, the most promising first."""
+def _load_alone(failed: CaseResult) -> Case:
+    """Return the case without its faults. For an outage, it writes about as much, since a store may have filled up."""
+    case = failed.case.with_violation(None)
+    if isinstance(case.body, Steps):
+        return case.with_body(steps=_tidied(filter(_is_load, case.body.steps)))
+    repeat = ROUNDS_PER_ATTEMPT
+    if failed.result.verdict is Verdict.OUTAGE:
+        needed = math.ceil(failed.coverage.writes / WRITES_PER_ROUND)
+        repeat = min(max(repeat, needed), RARE_FAILURE_FACTOR * repeat)
+    return case.with_body(rounds=LOAD_ALONE, left_out=(), repeat=repeat)
+
+
+def _candidates(failed: CaseResult, load_alone: Case) -> Iterator[Case]:
+    """Yield smaller cases, the most promising first. For an outage that is `load_alone`, and otherwise it is second."""
+    reduced = _reductions(failed)
+    if failed.result.verdict is not Verdict.OUTAGE:
+        yield from itertools.islice(reduced, 1)
+    if has_faults(failed.case) and load_alone.body.entries:
+        yield load_alone
+    yield from reduced
+
+
+def _reductions(failed: CaseResult) -> Iterator[Case]:
     case = failed.case.with_violation(None)
     body = case.body
     if isinstance(body, Steps):
@@ -230,9 +275,8 @@ def _as_steps(failed: CaseResult, case: Case, body: Rounds) -> Iterator[Case]:
 
 
 def _lighter_round(failed: CaseResult, case: Case, body: Rounds) -> Iterator[Case]:
-    """Yield simpler variants of a one-round case: no faults, fewer nodes, one kind of fault less, a lighter load."""
+    """Yield simpler variants of a one-round case: fewer nodes, one kind of fault less, a lighter load."""
     if body.rounds != LOAD_ALONE:
-        yield case.with_body(rounds=LOAD_ALONE, left_out=())
         if body.nodes > USUAL_NODES and not failed.finished_run.stored.manifest.system.definition.roles:
             yield case.with_body(nodes=USUAL_NODES)
         for kind in reversed(failed.wanted.signature.faults):
@@ -243,6 +287,13 @@ def _lighter_round(failed: CaseResult, case: Case, body: Rounds) -> Iterator[Cas
 
 
 # Steps
+
+
+def _is_load(step: Step) -> bool:
+    """Return whether the step only sends requests or waits, in a way that needs no earlier fault."""
+    if isinstance(step, steps.Inject | steps.Heal | steps.Restart | steps.Administer):
+        return False
+    return not _awaits_failover(step)
 
 
 def _has_load(body: Steps) -> bool:

@@ -1,5 +1,6 @@
 """The time budget of shrinking, and the choice of a reliable case among those that `shrink` has reduced."""
 
+import shlex
 import time
 from collections.abc import Generator, Iterable
 from contextlib import closing, suppress
@@ -16,7 +17,7 @@ from bench.core.verdict import Anomaly, CheckResult
 from bench.core.violation import StoredViolation, is_covered
 from bench.report import terminal
 from bench.report.console import print_lines, write_report
-from bench.report.progress import showing
+from bench.report.progress import duration, showing
 from bench.runs import case_file, store
 from bench.runs.reproduction import find_in, with_rate
 from bench.runs.runner import Run
@@ -25,7 +26,8 @@ from bench.search.case_runner import CaseRunner
 from bench.search.explore import Search
 from bench.search.pool import TimeUpError
 from bench.search.replay import follow
-from bench.search.shrink import ShrinkProgress, fallbacks, has_several_rounds, shrink_case
+from bench.search.shrink import ShrinkProgress, fallbacks, has_faults, has_several_rounds, shrink_case
+from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from faults.phrases import counted, listed
 from faults.processes.signals import preserving_interrupt
@@ -33,7 +35,7 @@ from faults.processes.signals import preserving_interrupt
 SHRINK_S = 240.0
 """The default time limit. At most half of a limit is for reducing a case, and the rest for measuring its rate."""
 QUICK_S = 40.0
-"""The time after which shrinking stops by default, once the case is down to one round or to steps."""
+"""The time after which shrinking stops by default, once the load alone has run and one round or steps remain."""
 RATE_ATTEMPTS = 6
 CERTAIN_ATTEMPTS = 4
 """Measuring the failure rate stops once this many replays have all failed. More would not shorten the test."""
@@ -100,8 +102,10 @@ def failure_to_shrink(out: Console, runner: CaseRunner, case: Case, source: str,
             others(attempt)
     if failed:
         return failed
-    problem = f"{kept.signature} did not recur" if kept else f"the case is {last.result.verdict}"
-    raise UserError(f"nothing to shrink: {problem}; see: {PROGRAM} replay")
+    if kept:
+        advice = "if it is not fixed, find a case that fails more often with: explore --keep-going"
+        raise UserError(f"nothing to shrink: {kept.signature} did not recur; {advice}")
+    raise UserError(f"nothing to shrink: the case is {last.result.verdict}; see: {PROGRAM} replay")
 
 
 def lacks_only_rate(case: Case) -> bool:
@@ -110,23 +114,23 @@ def lacks_only_rate(case: Case) -> bool:
     return is_reduced and case.violation is not None and not case.violation.attempts
 
 
-def reserved_s(limit_s: float) -> float:
-    """Return the part of a search's time limit that it leaves for shrinking, once it has a finding."""
-    half_s = min(limit_s / 2, SHRINK_S)
-    return half_s if half_s > QUICK_S else 0.0
-
-
 def shrink_failures(out: Console, search: Search, limit_s: float) -> None:
-    """Shrink one case per failure signature, worst first, for `limit_s` or `SHRINK_S` in all, whichever is less."""
-    deadline_s = time.monotonic() + min(limit_s, SHRINK_S)
+    """Shrink and measure one case per failure signature, worst first, for `limit_s` in all."""
+    deadline_s = time.monotonic() + limit_s
     failures = search.result.failures
 
     def priority(signature: str) -> tuple[int, float]:
         return failures[signature].result.verdict.rank, search.totals.found_s.get(signature, 0.0)
 
     others = OtherViolations(out, (failures[signature].wanted for signature in search.result.signatures), search)
-    for signature in sorted(search.result.signatures, key=priority):
-        if not failures[signature].is_shrunk and deadline_s - time.monotonic() > QUICK_S:
+    unshrunk = [signature for signature in search.result.signatures if not failures[signature].is_shrunk]
+    if unshrunk:
+        limit = f"up to {duration(limit_s)} (--shrink-for)"
+        print_lines(out, f"shrinking and measuring for {limit}; Ctrl-C keeps the best case so far")
+    for position, signature in enumerate(sorted(unshrunk, key=priority)):
+        if position and deadline_s - time.monotonic() < QUICK_S:
+            print_lines(out, f"not shrinking {signature}: too little of --shrink-for is left")
+        else:
             _shrink_failure(out, search, signature, deadline_s, others)
 
 
@@ -193,7 +197,8 @@ class Shrinker:
 
         def is_time_up() -> bool:
             spent_s = time.monotonic() - began_s
-            return spent_s > limit_s or (is_quick and spent_s > QUICK_S and not has_several_rounds(best.case))
+            is_small = not (has_several_rounds(best.case) or best.may_need_no_fault)
+            return spent_s > limit_s or (is_quick and spent_s > QUICK_S and is_small)
 
         try:
             with (
@@ -207,10 +212,7 @@ class Shrinker:
                     attempts = counted(best.attempts, "attempt")
                     progress.done = f"shrinking: {_describe_size(best.case)} after {attempts}"
         finally:
-            end = "nothing more can be removed" if best.minimal else "`shrink --for 10m` may reduce it further"
-            attempts = counted(best.attempts, "attempt")
-            sizes = f"{_describe_size(best.case)}, from {failed.case.body.size}"
-            print_lines(self._out, f"shrunk to {sizes} in {attempts}; {end}")
+            print_lines(self._out, _describe_reduction(failed.case, best))
         return best
 
     def _save_most_reliable(self, candidates: list[CaseResult], deadline_s: float) -> None:
@@ -237,6 +239,8 @@ class Shrinker:
             return
         faults = best.wanted.signature.faults
         needs = f"; its faults: {listed(faults)}" if faults else ""
+        if self._found.wanted.signature.faults and not faults and _rate(best):
+            needs = f"; it needs no fault, so its name is now: {best.signature}"
         print_lines(self._out, f"the smallest case {_describe_rate(best)}{needs}")
 
     def _revert_if_not_reproduced(self, case: Case, deadline_s: float) -> None:
@@ -286,6 +290,19 @@ class Shrinker:
                 raise
 
 
+def advice_if_rare(case: Case, system: SystemSpec) -> str:
+    """Return what to do about a violation that no replay has reproduced, or "" for any other case."""
+    violation = case.violation
+    if violation is None or violation.reproduced or not violation.attempts:
+        return ""
+    advice = "to find a case that fails more often, run explore with --keep-going"
+    if violation.round:
+        advice += f" --rounds {shlex.quote(violation.round)}"
+    if missing := system.definition.missing_capability("leader"):
+        advice += f"; and so that faults can aim at the leader, {system.definition.config_advice(missing.change)}"
+    return f"this failure is too rare to confirm a fix; {advice}"
+
+
 def as_test_hint(failed: CaseResult) -> str:
     """Return a hint on turning this failure into a pytest test. For a run's secondary failure, save its case first."""
     stored = failed.finished_run.stored
@@ -314,6 +331,16 @@ def _describe_rate(measured: CaseResult) -> str:
     assert violation is not None
     replays = counted(violation.attempts, "replay")
     return f"({measured.case.body.size}) failed again in {violation.reproduced} of {replays}"
+
+
+def _describe_reduction(found: Case, best: ShrinkProgress) -> str:
+    attempts = counted(best.attempts, "attempt")
+    end = "nothing more can be removed" if best.minimal else "`shrink --for 10m` may reduce it further"
+    if not best.larger:
+        why = f"no smaller case failed in {attempts}" if best.attempts or best.minimal else "no attempt ended in time"
+        return f"kept {_describe_size(found)}: {why}; {end}"
+    faults = " without a fault" if has_faults(found) and not has_faults(best.case) else ""
+    return f"shrunk to {_describe_size(best.case)}{faults}, from {found.body.size} in {attempts}; {end}"
 
 
 def _describe_size(case: Case) -> str:

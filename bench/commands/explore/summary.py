@@ -26,7 +26,7 @@ from bench.report.run_view import view_of
 from bench.runs.store import CASE, SMALLEST, write_atomically
 from bench.search.explore import Search
 from bench.search.seeds import count, format_ranges
-from bench.search.shrinker import as_test_hint
+from bench.search.shrinker import advice_if_rare, as_test_hint
 from bench.search.summary import STAND_IN, RoundRow, SearchSummary, detection_phase
 from faults.phrases import counted
 
@@ -93,10 +93,12 @@ class _Finding:
         return self.case_file_command()
 
     def shrink_hint(self) -> str:
-        """Return the line that asks to measure the case, or "" if it can already confirm a fix."""
+        """Return the line that asks to measure the case or to find a better one, or "" if it can already confirm a fix."""
         violation = self.failure.case.violation
         if violation and violation.attempts_needed:
             return ""
+        if advice := advice_if_rare(self.failure.case, self._search.space.system):
+            return advice
         run = self.failure.run
         file = run.folder / CASE if run and self.failure.result == run.decisive else self.case_file
         space = self._search.space
