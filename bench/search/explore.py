@@ -106,13 +106,6 @@ class Search:
         return found
 
     @property
-    def is_ready_to_shrink(self) -> bool:
-        """Whether a finding has not been shrunk yet, and every case that has announced one has ended."""
-        announced = ranges_of(sorted({event.seed for event in self.proven.values()}))
-        is_all_shrunk = all(self.result.failures[signature].is_shrunk for signature in self.result.signatures)
-        return not is_all_shrunk and not difference(announced, self.totals.returned)
-
-    @property
     def done(self) -> Ranges:
         return difference(self.result.done, self.done_earlier)
 

@@ -29,7 +29,7 @@ MARKS = {"ok": "[green]ok[/]      ", "skipped": "[dim]skipped[/] ", "failed": "[
 INDENT = " " * 8
 """The width of the marks."""
 SEARCH_TIME = "3m"
-"""The limit of the recommended search. Half of it is enough to shrink and measure an outage."""
+"""The limit of the recommended search."""
 SKIPPED = """
 skipped: partitions, power loss and the loss of the leader, which `explore` tests
   so stale reads, and writes that are not synced or not replicated, can pass these steps"""

@@ -31,7 +31,7 @@ from bench.search.explore import Search
 from bench.search.replay import print_case_result, write_report_if_kept
 from bench.search.seeds import count, ranges_of, select_seeds
 from bench.search.selection import faults_left_out
-from bench.search.shrinker import as_test_hint, reserved_s, shrink_failures
+from bench.search.shrinker import SHRINK_S, as_test_hint, shrink_failures
 from bench.systems.spec import DEFAULT_SYSTEM
 from faults.errors import UserError
 from faults.phrases import counted
@@ -44,6 +44,7 @@ class ExploreOptions(NamedTuple):
     faults: str
     rounds: str
     limit_ms: int | None
+    shrink_ms: int | None
     keep_going: bool
     ignored: tuple[str, ...]
     resume: bool
@@ -72,7 +73,8 @@ class ExploreOptions(NamedTuple):
     metavar="NAMES",
     help="Run only these rounds. A minus excludes one, or a modifier. FILE.py adds your own.",
 )
-@click.option("--for", "limit_ms", type=GoDuration(), help="The time for searching and shrinking, such as 10m.")
+@click.option("--for", "limit_ms", type=GoDuration(), help="The time for searching, such as 10m. Shrinking follows.")
+@click.option("--shrink-for", "shrink_ms", type=GoDuration(), help="The time to shrink all findings; by default 4m.")
 @click.option("--keep-going", is_flag=True, help="Continue past INVALID. --dask implies this.")
 @ignore_option
 @click.option("--resume", is_flag=True, help="Continue where the same command stopped, instead of starting anew.")
@@ -144,7 +146,7 @@ def _describe_resumption(search: Search) -> str:
 
 
 def _run(search: Search, options: ExploreOptions) -> None:
-    """Run the search, shrink its failures, and print the result even after Ctrl-C. --for covers both phases."""
+    """Run the search, shrink its failures, and print the result even after Ctrl-C."""
     out = console(stderr=options.wants_json)
     began_s = time.monotonic()
     ended_s = None
@@ -152,7 +154,9 @@ def _run(search: Search, options: ExploreOptions) -> None:
     try:
         _explore(out, search, options, limit_s)
         ended_s = time.monotonic()
-        shrink_failures(out, search, 0 if options.no_shrink else began_s + limit_s - ended_s)
+        shrink_s = SHRINK_S if options.shrink_ms is None else options.shrink_ms / 1000
+        if shrink_s and not options.no_shrink:
+            shrink_failures(out, search, shrink_s)
     finally:
         report = SearchReport(search, (ended_s or time.monotonic()) - began_s)
         page = report.write_page()
@@ -181,7 +185,6 @@ def _explore(out: Console, search: Search, options: ExploreOptions, limit_s: flo
     print_lines(out, "each case starts a cluster and runs rounds on it: short fault scenarios, which `list` describes")
     announced = set(search.result.signatures)
     reported = set(announced)
-    shrink_s = 0.0 if options.no_shrink else reserved_s(limit_s)
     with (
         search.workers(options.dask, _print_progress) as workers,
         showing(out, _describe_progress(search), limit_s) as progress,
@@ -206,10 +209,6 @@ def _explore(out: Console, search: Search, options: ExploreOptions, limit_s: flo
             running = ", ".join(dict.fromkeys(search.activities.describe()))
             progress.detail = f"running {running}" if running else ""
             progress.share = (count(search.done) + count(search.unknown)) / count(search.to_run)
-            left_s = progress.began_s + limit_s - time.monotonic()
-            if shrink_s and left_s < shrink_s and search.is_ready_to_shrink:
-                print_lines(out, "leaving the rest of --for to shrinking; --no-shrink searches to the end")
-                break
 
 
 def _describe_progress(search: Search) -> str:

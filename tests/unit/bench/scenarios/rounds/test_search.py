@@ -196,13 +196,14 @@ def test_a_second_shrink_restores_the_whole_case_with_its_own_violation(
     assert saved.violation.reason == "as found"
 
 
-def test_a_search_with_a_finding_leaves_time_to_measure_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bench.commands.explore.command.reserved_s", lambda limit_s: limit_s)
-    monkeypatch.setattr("bench.search.shrink.LOAD_ALONE", (PlannedRound("short"),))  # The real one is slow.
-    result = bench(tmp_path, f"{FAILING_SEARCH} --seeds 3 --keep-going --for 1h --json")
-    assert json.loads(result.stdout)["cases"] == 1
-    assert "failed again in 1 of 1" in result.stderr
-    assert "before you change the code" not in result.stderr
+def test_a_search_that_has_used_up_its_time_still_measures_its_finding(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("bench.search.shrink.LOAD_ALONE", (PlannedRound("short", 7),))  # The real one is slow.
+    result = bench(tmp_path, f"{FAILING_SEARCH} --for 1ms --shrink-for 90m")
+    assert "shrinking and measuring for up to 1 h 30 min" in result.output
+    assert "failed again in 1 of 1" in result.output
+    assert "before you change the code" not in result.output
 
 
 def test_a_case_that_passes_is_not_shrunk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
