@@ -24,7 +24,8 @@ from bench.checkers.notes import causes_since_s, recent_faults, with_advice_on_c
 from bench.checkers.traces.leaderships import leaderships
 from bench.checkers.waivers import Outage, waive
 from bench.core.analysis.backoff import backoff_periods
-from bench.core.analysis.periods import Period, awake_between, cluster_fault_periods, down_periods
+from bench.core.analysis.membership import Membership
+from bench.core.analysis.periods import Period, awake_between, cluster_fault_periods, disturbances, down_periods
 from bench.core.analysis.views import have_ignored_partition
 from bench.core.capabilities import NOT_LIVE
 from bench.core.case import Settings
@@ -705,6 +706,8 @@ def _outage(
     due_s = _due_s(since_s, evidence)
     lasted_s = _awake_s(majority, evidence)
     state = "were up and connected" if len(nodes) > 1 else "was up"
+    if returned := _returned_nodes(majority, due_s, evidence):
+        state += f" (by the deadline, {listed(returned)} too)"
     reason = f"{', '.join(nodes)} {state}, but {problem} for {lasted_s:.1f} s from {since_s:.4f}"
     active = _active_throughout(since_s, due_s, evidence)
     faults = sorted({period.kind for period in active})
@@ -723,6 +726,14 @@ def _outage(
     result = replace(result, nodes=nodes, since_s=since_s, until_s=majority.until_s, operations=cite(failed))
     is_during_hang = since_s + lasted_s <= hang_end_s + evidence.settings.deadline_s
     return Outage(result, lasted_s if has_ended else math.inf, is_leader_disk_hang=is_during_hang)
+
+
+def _returned_nodes(majority: Majority, at_s: float, evidence: Evidence) -> list[str]:
+    """Return the members that were free of faults at this time, but not throughout the majority's interval."""
+    periods = (period for period in evidence.derive(disturbances) if period.overlaps(at_s, at_s))
+    disturbed = {node for period in periods for node in period.nodes}
+    started = {start.node for start in evidence.records(Started) if start.at_s <= at_s}
+    return sorted(started.intersection(Membership.of(evidence).members) - majority.nodes - disturbed)
 
 
 def _leader_hang_end_s(hang: Period, majority: Majority, evidence: Evidence) -> float:

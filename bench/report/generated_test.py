@@ -19,7 +19,7 @@ from bench.runs import case_file, checking, interactive, store
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.reproduction import stored_violation
 from bench.runs.store import StoredRun
-from bench.scenarios.rounds import ROUNDS
+from bench.scenarios.rounds import MEASURING_ROUNDS, ROUNDS
 from bench.scenarios.steps.codegen import write_attempts, write_rounds, write_schedule, write_steps, write_test
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from bench.workloads.custom import OWN
@@ -183,8 +183,8 @@ def _describe_rounds(body: Rounds) -> list[str]:
 def _round_file(case: Case, manifest: Manifest | None) -> Path | None:
     if manifest and manifest.file:
         return relative_path(Path(manifest.file))
-    has_own_rounds = isinstance(case.body, Rounds) and any(planned.name not in ROUNDS for planned in case.body.rounds)
-    return OWN_ROUNDS if has_own_rounds else None
+    names = {planned.name for planned in case.body.rounds} if isinstance(case.body, Rounds) else set()
+    return OWN_ROUNDS if names.difference(ROUNDS, MEASURING_ROUNDS) else None
 
 
 def _caveats(case: Case, source: Path, manifest: Manifest | None) -> tuple[list[str], str]:

@@ -30,7 +30,7 @@ from bench.runs import checking
 from bench.runs.check_table import TRACE_CHECKS, AnyCheck
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.round_files import check_unsupported, known_rounds
-from bench.scenarios.rounds import Round
+from bench.scenarios.rounds import MEASURING_ROUNDS, Round
 from bench.scenarios.steps.calls import run_steps
 from bench.systems.protocol import SystemDefinition
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
@@ -234,7 +234,7 @@ def prepare_case(
     Clients retry only if the system deduplicates writes. `round_file` has the user's own rounds, and `search` lets
     `explore` pick the rounds to run. `written` replaces the case's steps. Raises UserError for an unknown round.
     """
-    known = known_rounds(round_file)
+    known = MEASURING_ROUNDS | known_rounds(round_file)
     system = SystemSpec.parse(case.system)
     definition = system.definition
     # A case keeps the timeout scale with which it was found, even if that is 1.

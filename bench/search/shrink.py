@@ -291,7 +291,9 @@ def _lighter_round(failed: CaseResult, case: Case, body: Rounds) -> Iterator[Cas
 
 def _is_load(step: Step) -> bool:
     """Return whether the step only sends requests or waits, in a way that needs no earlier fault."""
-    if isinstance(step, steps.Inject | steps.Heal | steps.Restart | steps.Administer):
+    if isinstance(
+        step, steps.Inject | steps.Heal | steps.Restart | steps.Administer | steps.SetVersion | steps.CopyDisk
+    ):
         return False
     return not _awaits_failover(step)
 

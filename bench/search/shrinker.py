@@ -298,7 +298,7 @@ def advice_if_rare(case: Case, system: SystemSpec) -> str:
     advice = "to find a case that fails more often, run explore with --keep-going"
     if violation.round:
         advice += f" --rounds {shlex.quote(violation.round)}"
-    if missing := system.definition.missing_capability("leader"):
+    if (missing := system.definition.missing_capability("leader")) and missing.change:
         advice += f"; and so that faults can aim at the leader, {system.definition.config_advice(missing.change)}"
     return f"this failure is too rare to confirm a fix; {advice}"
 

@@ -106,8 +106,13 @@ def _print_probe(out: Console, probe: Run, system: SystemSpec) -> None:
             scale = f"raise timeout_scale in the system config, which is {settings.timeout_scale:g}"
             advice = f"if its elections are that slow, shorten the system's election timeout, or {scale}"
             print_lines(out, f"the deadline for a failover is {settings.deadline_s:g} s; {advice}")
+        write_report(probe.folder)
+        print_lines(out, f"the report is {_relative(str(probe.stored.report))}")
         print_lines(out, f"to see it: {PROGRAM} show {probe.stored.id}")
-    if not probe.verdict.is_violation:
+    if probe.verdict.is_violation:
+        shrink = terminal.shrink_command_for(probe.folder / store.CASE, probe.stored.manifest)
+        print_lines(out, f"to shrink it to a test: {_relative(shrink)}")
+    else:
         print_lines(out, "\nskipped: power loss and most other faults, so a store with bugs can pass these steps")
 
 

@@ -93,7 +93,7 @@ class _Finding:
         return self.case_file_command()
 
     def shrink_hint(self) -> str:
-        """Return the line that asks to measure the case or to find a better one, or "" if it can already confirm a fix."""
+        """Return the line that asks to measure the case or find a better one, or "" if it can confirm a fix."""
         violation = self.failure.case.violation
         if violation and violation.attempts_needed:
             return ""

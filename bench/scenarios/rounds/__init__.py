@@ -12,6 +12,7 @@ from bench.scenarios.rounds import (
     disks,
     elections,
     logs,
+    measuring,
     members,
     random_faults,
     reads,
@@ -21,5 +22,6 @@ from bench.scenarios.rounds import (
 
 MODULES = (commits, reads, logs, snapshots, elections, connections, members, views, disks, crash_points, random_faults)
 ROUNDS = {name: declared for module in MODULES for name, declared in gather(module).items()}
+MEASURING_ROUNDS = gather(measuring)
 
-__all__ = ["ROUNDS", "Round"]
+__all__ = ["MEASURING_ROUNDS", "ROUNDS", "Round"]

@@ -63,7 +63,7 @@ def classify_wrong_read(
         miss.as_lost_write(evidence)
         or miss.as_diverged_replicas()
         or miss.as_overwritten_loss()
-        or miss.as_stale_read()
+        or miss.as_stale_read(evidence)
     )
 
 
@@ -244,7 +244,7 @@ class _MissedWrite:
         reason = f"{self._contradiction(readers)} until the key was written again"
         return violation(self._check, reason, write, self._read).named(Anomaly.LOST_OR_STALE)
 
-    def as_stale_read(self) -> CheckResult:
+    def as_stale_read(self, evidence: Evidence) -> CheckResult:
         write = self._missed.write
         returned = "no value" if self._read.value is None else "an old value"
         if self._missed.value is None:
@@ -256,11 +256,18 @@ class _MissedWrite:
         gap = _duration(self._read.invoked_s - write.completed_s)
         reason = f"{self._read.node} returned {returned} of {self._history.key}, "
         reason += f"{gap} after {write.node} had acknowledged {acknowledged}"
+        anomaly = Anomaly.STALE_READ
+        again_s = [later.invoked_s for later, _ in self._history.writes if later.invoked_s > write.completed_s]
         if readers := {later.node for later in self._later if later.value == self._missed.value}:
             note = f"the write is not lost: {listed(sorted(readers))} returned it later"
+        elif again_s and min(again_s) > self._read.invoked_s:
+            overwritten = _duration(min(again_s) - self._read.invoked_s)
+            note = f"the write may be lost: the key was written again {overwritten} after this read"
+            if _may_have_lost(write, self._read.completed_s, evidence):
+                anomaly = Anomaly.LOST_OR_STALE
         else:
             note = "no later read shows whether the write is lost"
-        return replace(violation(self._check, reason, write, self._read).named(Anomaly.STALE_READ), notes=(note,))
+        return replace(violation(self._check, reason, write, self._read).named(anomaly), notes=(note,))
 
     def _ends_with_newer_value(self) -> bool:
         """Return whether the key's last read came during recovery, and returned the missed value or a newer one.

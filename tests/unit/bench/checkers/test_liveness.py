@@ -278,7 +278,7 @@ def test_faulty_minority_excuses_nothing() -> None:
 def test_flapping_minority_does_not_reset_the_interval() -> None:
     comes_and_goes = [record for at_s in (4.0, 8.0, 12.0, 16.0) for record in active(Pause("n3"), at_s, at_s)]
     assert check(timeline=comes_and_goes).reason.startswith(
-        "n1, n2 were up and connected, but had no leader for 30.0 s"
+        "n1, n2 were up and connected (by the deadline, n3 too), but had no leader for 30.0 s"
     )
 
 

@@ -1,0 +1,133 @@
+"""An outage is explained in the store's own words, and keeps its fault only if it needs one."""
+
+from collections.abc import Generator, Iterable
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from bench.checkers.liveness import healthy_majority_is_available
+from bench.core.case import Case, PlannedRound, Rounds
+from bench.core.evidence import Evidence
+from bench.core.operations import Operation, Outcome, Response
+from bench.core.timeline import DumpReason, Overloaded, Record, Stack, StacksDumped, Started
+from bench.core.violation import FailureSignature, StoredViolation
+from bench.report import terminal
+from bench.report.brief import brief
+from bench.report.export import export
+from bench.report.page import page
+from bench.report.run_view import view_of
+from bench.runs.runner import Run
+from bench.runs.store import StoredRun
+from bench.search.case_result import CaseResult
+from bench.search.shrink import has_faults, shrink_case
+from bench.search.shrinker import advice_if_rare
+from bench.systems.spec import SystemSpec
+from bench.workloads.key_value.requests import Put
+from faults.kinds import Pause
+from tests.recorded_runs import OK, store_run
+from tests.unit.bench.records import active, in_order
+from tests.unit.bench.searches import bench
+
+NODES = ("n1", "n2", "n3")
+FULL = Response(Outcome.UNKNOWN, "status 500", message="table 7 is full")
+NO_LEADER = Response(Outcome.UNKNOWN, "status 503", message="no leader")
+TIMEOUT = Response(Outcome.UNKNOWN, "ReadTimeout")
+FAULT = active(Pause("n3"), 4, 5)
+BUSY = Overloaded(9, 8.0)
+CASE = Case(body=Rounds(rounds=(PlannedRound("a"), PlannedRound("b"))))
+
+
+def outage(runs: Path, response: Response, *records: Record, first: Response = OK) -> StoredRun:
+    """Store a run whose writes get `first` at the start, succeed until 5 s, and then get `response`."""
+    responses = [first, *[OK] * 19, *[response] * 80]
+    history = [
+        Operation(number % 3, NODES[number % 3], Put("x", str(number)), given, number / 4, number / 4 + 0.01)
+        for number, given in enumerate(responses)
+    ]
+    timeline = in_order(*(Started(0, node) for node in NODES), *records)
+    return store_run(
+        runs, 3, records, history, [], *healthy_majority_is_available(Evidence(tuple(history), {}, timeline))
+    )
+
+
+def stuck_in(function: str) -> StacksDumped:
+    return StacksDumped(15.5, "n1", DumpReason.OUTAGE, (Stack((f"{function} (store.py:7)",), "acquire", 9),), "file")
+
+
+def result_of(case: Case, stored: StoredRun) -> CaseResult:
+    return CaseResult.of(case, Run.of_stored(stored))
+
+
+@pytest.mark.parametrize(
+    ("found", "alone", "is_innocent"),
+    [
+        pytest.param((FULL,), (FULL._replace(message="table 12 is full"),), True, id="the same error"),
+        pytest.param((FULL,), (FULL, BUSY), True, id="the same error on a busy machine"),
+        pytest.param((FULL,), (FULL._replace(message="the queue is closed"),), False, id="another error"),
+        pytest.param((FULL,), (TIMEOUT,), False, id="an error and a timeout"),
+        pytest.param((NO_LEADER,), (NO_LEADER,), False, id="an ordinary error"),
+        pytest.param((TIMEOUT,), (TIMEOUT,), False, id="only timeouts"),
+        pytest.param((TIMEOUT, stuck_in("a")), (TIMEOUT, stuck_in("a")), True, id="the same stack"),
+        pytest.param((TIMEOUT, stuck_in("a")), (TIMEOUT, stuck_in("b")), False, id="another stack"),
+        pytest.param((TIMEOUT, stuck_in("a"), BUSY), (TIMEOUT, stuck_in("a"), BUSY), False, id="a busy machine"),
+    ],
+)
+def test_the_load_alone_replaces_the_fault_only_with_the_same_symptom(
+    found: tuple[Response, *tuple[Record, ...]],
+    alone: tuple[Response, *tuple[Record, ...]],
+    is_innocent: bool,
+    tmp_path: Path,
+) -> None:
+    failed = result_of(CASE, outage(tmp_path, *found, *FAULT))
+    without_fault = outage(tmp_path, *alone)
+
+    def run_cases(cases: Iterable[Case]) -> Generator[CaseResult, None, None]:
+        for case in cases:
+            assert not has_faults(case)
+            yield result_of(case, without_fault)
+
+    first = next(shrink_case(failed, run_cases))
+
+    assert first.smallest.signature == ("no writes" if is_innocent else "no writes after pause")
+
+
+def test_an_error_from_before_the_fault_is_quoted_once_with_its_time_and_node(tmp_path: Path) -> None:
+    first = FULL._replace(message="node size 4491 exceeds maximum size 4096")
+    run = outage(tmp_path, FULL, *FAULT, first=first)
+    view = view_of(run)
+
+    for text in "\n".join(brief(view, view.violations, "")), terminal.explain(run), page(view):
+        assert f"0.0100  n1: status 500: {first.message}" in text
+        assert "5.0100  n3: status 500: table 7 is full (40 like this)" in text
+    assert first.message in bench(tmp_path, "logs --run last --calls").output
+
+
+def test_an_export_masks_an_error_before_it_shortens_it(tmp_path: Path) -> None:
+    secret = "s3cr3t" * 25
+    run = outage(tmp_path, FULL, first=FULL._replace(message=f"{'.' * 70} password={secret} is wrong"))
+    export(run, tmp_path / "export")
+    assert not [file for file in (tmp_path / "export").rglob("*.*") if "s3cr3t" in file.read_text()]
+
+
+@pytest.mark.parametrize(("response", "may_be_slow"), [(FULL, False), (TIMEOUT, True)])
+def test_a_prompt_error_blames_neither_the_machine_nor_a_thread(
+    response: Response, may_be_slow: bool, tmp_path: Path
+) -> None:
+    view = view_of(outage(tmp_path, response, BUSY, stuck_in("commit")))
+    text = "\n".join(brief(view, view.violations, ""))
+    assert ("load average" in text) == may_be_slow
+    assert ("commit (store.py:7)" in text) == may_be_slow
+    assert "commit (store.py:7)" in page(view)
+
+
+def test_a_rare_finding_ends_with_what_to_try(tmp_path: Path) -> None:
+    config = tmp_path / "store.toml"
+    config.write_text('command = "true {client.port}"\nports = { client = "clients and peers" }\n')
+    rare = StoredViolation(verdict="OUTAGE", signature=FailureSignature("no writes"), round="a", attempts=2)
+
+    advice = advice_if_rare(CASE.with_violation(rare), SystemSpec.parse(str(config)))
+
+    assert "--keep-going --rounds a" in advice
+    assert "[leader]" in advice
+    assert not advice_if_rare(CASE.with_violation(replace(rare, reproduced=1)), SystemSpec.parse(str(config)))
