@@ -112,10 +112,10 @@ def test_the_round_with_its_faults_stands_by_in_case_the_load_alone_has_failed_b
 
 
 def test_steps_lose_a_fault_that_only_their_wait_for_a_new_leader_needs(shrink: Shrink) -> None:
-    clients = steps.StartClients("register", 3, 10)
-    found = (clients, steps.Inject(Kill("n1")), steps.AwaitLeader("leader", other_than="n1"), steps.Wait(2))
-    smallest = shrink(Case(body=Steps(steps=found)), lambda case: clients in case.body.entries)
-    assert smallest.case.body.entries == (clients, steps.Wait(2))
+    wait = steps.Wait(2)
+    found = (steps.Inject(Kill("n1")), steps.AwaitLeader("leader", other_than="n1"), wait)
+    smallest = shrink(Case(body=Steps(steps=found)), lambda case: wait in case.body.entries)
+    assert smallest.case.body.entries == (wait,)
 
 
 def test_many_steps_lose_their_later_part_at_once(shrink: Shrink) -> None:
