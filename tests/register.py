@@ -20,7 +20,7 @@ def connect(host, port, timeout_s): return f"http://{host}:{port}/status"
 def digest(db, index): return json.load(urllib.request.urlopen(db, timeout=5))["digest"]
 """
 SHORT_TIMEOUTS = "timeout_scale = 0.15\n"
-"""With the profile `tight`, an outage takes 0.75 s, and a recovery phase stalls after 1.5 s."""
+"""With the profile `tight`, an outage takes 0.75 s, and a recovery phase fails after 1.5 s."""
 
 Scenario = Callable[[Cluster], object]
 

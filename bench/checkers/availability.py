@@ -9,7 +9,7 @@ from typing import NamedTuple
 from bench.core.analysis.periods import awake_between
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
-from bench.core.timeline import BenchStalled
+from bench.core.timeline import BenchFroze
 from bench.core.verdict import CheckResult, Remedy, Verdict
 from faults.phrases import counted
 
@@ -58,7 +58,7 @@ def write_gaps(evidence: Evidence) -> list[WriteGap]:
     """Return the gaps between acknowledged writes, longest first, not counting time in which the bench was frozen."""
     end_s = evidence.end_s
     writes = [op for op in evidence.history if op.request.access is Access.WRITE and op.invoked_s <= end_s]
-    stalls = list(evidence.records(BenchStalled))
+    freezes = list(evidence.records(BenchFroze))
     acknowledged_s = sorted(write.completed_s for write in writes if write.is_final)  # A final refusal counts too.
     gaps = []
     for since_s, until_s in _demand_periods(writes, end_s):
@@ -66,7 +66,7 @@ def write_gaps(evidence: Evidence) -> list[WriteGap]:
         end = bisect.bisect_left(acknowledged_s, until_s)
         boundaries_s = [since_s, *acknowledged_s[first:end], until_s]
         for before_s, after_s in itertools.pairwise(boundaries_s):
-            gaps.append(WriteGap(awake_between(stalls, before_s, after_s), before_s))
+            gaps.append(WriteGap(awake_between(freezes, before_s, after_s), before_s))
     return sorted(gaps, key=lambda gap: (-gap.lasted_s, gap.since_s))
 
 

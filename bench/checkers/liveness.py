@@ -35,15 +35,15 @@ from bench.core.operations import Access, Operation, Outcome
 from bench.core.text import phrases
 from bench.core.timeline import (
     BareMajority,
-    BenchStalled,
+    BenchFroze,
     FaultEnded,
     Probed,
     Ready,
     RecoveryBegan,
+    RecoveryFailure,
     RecoveryFinished,
+    RecoveryOutcome,
     ShardsFound,
-    Stall,
-    StallOutcome,
     Started,
     Status,
     Stopped,
@@ -57,7 +57,7 @@ from faults.phrases import counted, in_term, listed
 CHECK = "healthy_majority_is_available"
 RECOVERY = "service_recovers"
 SETTLING_S = 10.0
-"""How long data must stay missing to count as lost: twice the time for which a busy machine or a disk can stall."""
+"""How long data must stay missing to count as lost: twice the time for which a busy machine or a disk can be stuck."""
 MIN_SILENCE_S = 4.0
 """The shortest time without requests that counts as idle.
 
@@ -67,8 +67,8 @@ IDLE_SHARE = 0.35
 """The share of the deadline without any request after which the cluster counts as idle. Probes come more often."""
 WAIT_SHARE = 0.05
 """The fraction of the deadline after which a pending request counts as unserved."""
-STALL_SHARE = 0.2
-"""The fraction by which each machine stall extends the deadline, to allow for an election."""
+FREEZE_SHARE = 0.2
+"""The fraction by which each freeze of the bench extends the deadline, to allow for an election."""
 PROOF_DEADLINES = 1.5
 """How long the probes need to prove an outage even if they start late, in deadlines."""
 MAX_RESPONSES = 4
@@ -84,20 +84,20 @@ LIMIT_MARGIN = 1.2
 LIMIT_STEP_S = 10
 ACCESSES = (Access.WRITE, Access.LINEARIZABLE_READ)
 """The kinds of request that must make progress."""
-OUTAGES_OF_STALLS: dict[StallOutcome | None, tuple[str, str]] = {
-    StallOutcome.SERVED_AFTER_LONGER_WAIT: ("late", "{recovered} only after {seconds} s of the recovery phase"),
-    StallOutcome.SERVED_AFTER_RESTART: (
+OUTAGES_OF_RECOVERY: dict[RecoveryOutcome | None, tuple[str, str]] = {
+    RecoveryOutcome.SERVED_AFTER_LONGER_WAIT: ("late", "{recovered} only after {seconds} s of the recovery phase"),
+    RecoveryOutcome.SERVED_AFTER_RESTART: (
         "only after a restart",
         "{recovered} only after a restart of all nodes, {seconds} s into the recovery phase",
     ),
-    StallOutcome.GAVE_UP_WITHOUT_RESTART: ("never", "{stuck} after {seconds} s of the recovery phase"),
-    StallOutcome.TIME_LIMIT: ("late", "{stuck} at the deadline, and the run was cut short after {seconds} s"),
-    StallOutcome.RESTART_DID_NOT_HELP: (
+    RecoveryOutcome.GAVE_UP_WITHOUT_RESTART: ("never", "{stuck} after {seconds} s of the recovery phase"),
+    RecoveryOutcome.TIME_LIMIT: ("late", "{stuck} at the deadline, and the run was cut short after {seconds} s"),
+    RecoveryOutcome.RESTART_DID_NOT_HELP: (
         "never",
         "{stuck} after {seconds} s of the recovery phase and a restart of all nodes",
     ),
 }
-"""The kind of outage and its phrase, for each outcome of a stall that is an outage."""
+"""The kind of outage and its phrase, for each outcome of a failed recovery that is an outage."""
 WITHOUT_SOME_NODES = ("never", "{recovered} only without some nodes")
 SPLIT_VIEWS = FailureSignature("split views")
 Interval = tuple[float, float]
@@ -194,13 +194,13 @@ def _find_outages(evidence: Evidence, *, is_traced: bool) -> tuple[list[Outage |
 
 
 def _awake_s(majority: Majority, evidence: Evidence) -> float:
-    return awake_between(evidence.records(BenchStalled), majority.since_s, majority.until_s)
+    return awake_between(evidence.records(BenchFroze), majority.since_s, majority.until_s)
 
 
 def _group_by_rule(outages: Sequence[Outage], evidence: Evidence) -> Iterable[list[Outage]]:
     """Group the outages by name, such as "no leader". Outages that began within one deadline share a group."""
-    # `service_recovers` reports the outages of a stalled recovery phase, and also says what ended them.
-    unreported = [outage for outage in outages if not reaches_stalled_recovery(evidence, outage.due_s, outage.due_s)]
+    # `service_recovers` reports the outages of a failed recovery phase, and also says what ended them.
+    unreported = [outage for outage in outages if not reaches_failed_recovery(evidence, outage.due_s, outage.due_s)]
     deadline_s = evidence.settings.deadline_s
     groups: dict[str, list[Outage]] = defaultdict(list)
     for outage in unreported:
@@ -209,20 +209,20 @@ def _group_by_rule(outages: Sequence[Outage], evidence: Evidence) -> Iterable[li
     return groups.values()
 
 
-def reaches_stalled_recovery(evidence: Evidence, since_s: float, until_s: float) -> bool:
+def reaches_failed_recovery(evidence: Evidence, since_s: float, until_s: float) -> bool:
     """Return whether the interval overlaps a recovery phase that failed, and is already reported as an outage."""
-    stalled = (ended for ended in evidence.records(RecoveryFinished) if ended.outcome in OUTAGES_OF_STALLS)
-    return any(since_s <= ended.at_s and ended.since_s <= until_s for ended in stalled)
+    failed = (ended for ended in evidence.records(RecoveryFinished) if ended.outcome in OUTAGES_OF_RECOVERY)
+    return any(since_s <= ended.at_s and ended.since_s <= until_s for ended in failed)
 
 
-def stalls_of_the_bench(evidence: Evidence) -> list[CheckResult]:
+def freezes_of_the_bench(evidence: Evidence) -> list[CheckResult]:
     """Return a SKIPPED result if the bench's own process froze at times, which could have hidden an outage."""
-    stalls = list(evidence.records(BenchStalled))
-    if not stalls:
+    freezes = list(evidence.records(BenchFroze))
+    if not freezes:
         return []
-    lasted_s = sum(stall.lasted_s for stall in stalls)
-    reason = f"the bench stalled for {lasted_s:.1f} s in all, first at {stalls[0].since_s:.4f}; deadlines were extended"
-    return [CheckResult("availability during stalls", Verdict.SKIPPED, reason)]
+    lasted_s = sum(freeze.lasted_s for freeze in freezes)
+    reason = f"the bench froze for {lasted_s:.1f} s in all, first at {freezes[0].since_s:.4f}; deadlines were extended"
+    return [CheckResult("availability during freezes", Verdict.SKIPPED, reason)]
 
 
 def service_recovers(evidence: Evidence) -> CheckResult:
@@ -234,19 +234,21 @@ def service_recovers(evidence: Evidence) -> CheckResult:
     unproven = []
     in_time_s = []
     for ended in evidence.records(RecoveryFinished):
-        if ended.stall is None:
+        if ended.failure is None:
             in_time_s.append(awake_between(evidence.timeline, ended.since_s, ended.at_s))
-        elif ended.outcome in OUTAGES_OF_STALLS and not _is_proven_by_requests(ended, ended.stall, evidence):
-            unproven.append(ended.stall)
-        elif ended.outcome in (*OUTAGES_OF_STALLS, StallOutcome.SERVED_WITHOUT_DAMAGED_NODES):
-            outages.append(_outage_of_recovery(ended, ended.stall, evidence))
+        elif ended.outcome in OUTAGES_OF_RECOVERY and not _is_proven_by_requests(ended, ended.failure, evidence):
+            unproven.append(ended.failure)
+        elif ended.outcome in (*OUTAGES_OF_RECOVERY, RecoveryOutcome.SERVED_WITHOUT_DAMAGED_NODES):
+            outages.append(_outage_of_recovery(ended, ended.failure, evidence))
     reason = f"the healed cluster {_verified_phrase(evidence)} within {max(in_time_s, default=0):.1f} s"
     otherwise = passed(RECOVERY, len(in_time_s), reason, "it needs a complete recovery phase with all nodes")
     if unproven:
-        stall = unproven[0]
-        reason = f"{stall.reason}, but the recovery phase sent no request meanwhile, so an outage is unproven"
+        failure = unproven[0]
+        reason = f"{failure.reason}, but the recovery phase sent no request meanwhile, so an outage is unproven"
         advice = "if the system config has no workload, add one; otherwise, please report this bug"
-        otherwise = CheckResult(RECOVERY, Verdict.ERROR, f"{reason}; {advice}", at_s=stall.at_s, details=stall.details)
+        otherwise = CheckResult(
+            RECOVERY, Verdict.ERROR, f"{reason}; {advice}", at_s=failure.at_s, details=failure.details
+        )
     return first_unwaived(outages, evidence, otherwise)
 
 
@@ -262,39 +264,41 @@ def _verified_phrase(evidence: Evidence) -> str:
     return ", and ".join(phrases) or "was `ready` (by default, only an open port)"
 
 
-def _is_proven_by_requests(ended: RecoveryFinished, stall: Stall, evidence: Evidence) -> bool:
+def _is_proven_by_requests(ended: RecoveryFinished, failure: RecoveryFailure, evidence: Evidence) -> bool:
     """Return whether a missed recovery deadline is a real outage: requests were being sent, or a node was down.
 
     A system without a workload always counts, because its status polls are the requests.
     """
     if is_without_data(evidence):
         return True
-    down = {period.target for period in down_periods(evidence) if period.overlaps(stall.at_s, stall.at_s)}
-    if down.intersection(stall.nodes):
+    down = {period.target for period in down_periods(evidence) if period.overlaps(failure.at_s, failure.at_s)}
+    if down.intersection(failure.nodes):
         return True
-    completed_s = [op.completed_s for op in evidence.history if ended.since_s <= op.invoked_s <= stall.at_s]
+    completed_s = [op.completed_s for op in evidence.history if ended.since_s <= op.invoked_s <= failure.at_s]
     if not completed_s:
         return False
-    idle_s = awake_between(evidence.timeline, min(max(completed_s), stall.at_s), stall.at_s)
+    idle_s = awake_between(evidence.timeline, min(max(completed_s), failure.at_s), failure.at_s)
     return idle_s <= max(evidence.settings.deadline_s, MIN_SILENCE_S)
 
 
-def _outage_of_recovery(ended: RecoveryFinished, stall: Stall, evidence: Evidence) -> Outage:
-    kind, phrase = OUTAGES_OF_STALLS.get(ended.outcome, WITHOUT_SOME_NODES)
+def _outage_of_recovery(ended: RecoveryFinished, failure: RecoveryFailure, evidence: Evidence) -> Outage:
+    kind, phrase = OUTAGES_OF_RECOVERY.get(ended.outcome, WITHOUT_SOME_NODES)
     lasted_s = awake_between(evidence.timeline, ended.since_s, ended.at_s)
-    if stall.is_about_views:
+    if failure.is_about_views:
         phrase = phrase.format(recovered="the views agreed", stuck="the views still differed", seconds=round(lasted_s))
     else:
         phrase = phrase.format(recovered="served", stuck="not back in service", seconds=round(lasted_s))
-    signature = SPLIT_VIEWS if stall.is_about_views else FailureSignature("no recovery")
-    result = CheckResult(RECOVERY, Verdict.OUTAGE, f"{phrase}: {stall.reason}", stall.at_s, stall.details, rule=kind)
-    result = replace(result, nodes=stall.nodes, since_s=ended.since_s, until_s=ended.at_s, signature=signature)
-    if stall.is_about_copy:
+    signature = SPLIT_VIEWS if failure.is_about_views else FailureSignature("no recovery")
+    result = CheckResult(
+        RECOVERY, Verdict.OUTAGE, f"{phrase}: {failure.reason}", failure.at_s, failure.details, rule=kind
+    )
+    result = replace(result, nodes=failure.nodes, since_s=ended.since_s, until_s=ended.at_s, signature=signature)
+    if failure.is_about_copy:
         result = with_advice_on_copy(result, evidence)
-    served_s = {op.node: op.completed_s for op in evidence.history if op.ok and op.completed_s <= stall.at_s}
-    silent = [node for node in stall.nodes if served_s.get(node, math.inf) < ended.since_s]
+    served_s = {op.node: op.completed_s for op in evidence.history if op.ok and op.completed_s <= failure.at_s}
+    silent = [node for node in failure.nodes if served_s.get(node, math.inf) < ended.since_s]
     if silent:  # A round may have waited for these nodes long before the recovery phase.
-        silence_s = stall.at_s - max(served_s[node] for node in silent)
+        silence_s = failure.at_s - max(served_s[node] for node in silent)
         result = replace(result, notes=(f"{listed(silent)} had served no request for {silence_s:.0f} s",))
     return Outage(result, lasted_s if kind == "late" else math.inf, ended)
 
@@ -320,9 +324,9 @@ def _likely_causes(outage: Outage, evidence: Evidence) -> list[Period]:
     """Return the faults during or just before the outage, likeliest cause first. Omits simulator-only faults."""
     small = small_latencies(evidence)
     earliest_s = causes_since_s(outage.result, evidence)
-    # Rounds isolate or kill other nodes to test one node, so prefer the stalled node's own fault, even if it ended.
-    of_stalled_nodes = recent_faults(evidence, outage.result.nodes, outage.since_s, outage.due_s)
-    own = [period for period in of_stalled_nodes if period.kind not in ("cut", "kill") and period.until_s >= earliest_s]
+    # Rounds isolate or kill other nodes to test one node, so prefer the stuck node's own fault, even if it ended.
+    of_stuck_nodes = recent_faults(evidence, outage.result.nodes, outage.since_s, outage.due_s)
+    own = [period for period in of_stuck_nodes if period.kind not in ("cut", "kill") and period.until_s >= earliest_s]
 
     def unlikeliness(period: Period) -> tuple[bool, ...]:
         is_minor = period in small or period.is_instant
@@ -368,7 +372,7 @@ def _with_responses_and_advice(outage: Outage, evidence: Evidence) -> CheckResul
 def _needed_restart(since_s: float, ended_s: float, evidence: Evidence) -> bool:
     """Return whether an outage lasted into a recovery phase that got the cluster to serve only by restarting it."""
     during = (ended for ended in evidence.records(RecoveryFinished) if since_s <= ended.since_s <= ended_s)
-    return any(ended.outcome is StallOutcome.SERVED_AFTER_RESTART for ended in during)
+    return any(ended.outcome is RecoveryOutcome.SERVED_AFTER_RESTART for ended in during)
 
 
 def _awaits_election(outage: Outage, evidence: Evidence) -> bool:
@@ -482,9 +486,9 @@ def _due_s(since_s: float, evidence: Evidence) -> float:
     small = evidence.derive(small_latencies)
     latency_s = max((small[period] for period in small if period.overlaps(since_s, due_s)), default=0.0)
     due_s += 2 * ROUND_TRIPS * latency_s
-    for stall in evidence.records(BenchStalled):
-        if since_s < stall.at_s and stall.since_s < due_s:
-            due_s += stall.at_s - max(stall.since_s, since_s) + STALL_SHARE * deadline_s
+    for freeze in evidence.records(BenchFroze):
+        if since_s < freeze.at_s and freeze.since_s < due_s:
+            due_s += freeze.at_s - max(freeze.since_s, since_s) + FREEZE_SHARE * deadline_s
     return due_s
 
 
@@ -567,11 +571,11 @@ def _max_pause_s(settings: Settings) -> float:
 
 def _idle_intervals(evidence: Evidence) -> list[Interval]:
     max_pause_s = _max_pause_s(evidence.settings)
-    stalls = list(evidence.records(BenchStalled))
+    freezes = list(evidence.records(BenchFroze))
     waits_s = evidence.derive(waits_before_probes)
     busy = [(waits_s.get(op.client, op.invoked_s), op.completed_s) for op in evidence.history]
     pauses = gaps_between(busy, -math.inf)
-    return [pause for pause in pauses if awake_between(stalls, *pause) > max_pause_s]
+    return [pause for pause in pauses if awake_between(freezes, *pause) > max_pause_s]
 
 
 def _find_unserved(majority: Majority, kind: Access, shard_key: str, evidence: Evidence) -> Iterator[Outage | None]:
@@ -675,7 +679,7 @@ def _has_given_up(streak: Sequence[_Attempt], until_s: float, evidence: Evidence
     clients = {attempt.operation.client for attempt in streak}
     busy = [(op.invoked_s, op.completed_s) for op in evidence.history if op.client in clients]
     pauses = gaps_between(busy, last.at_s, until_s)
-    return any(awake_between(evidence.records(BenchStalled), *pause) > max_pause_s for pause in pauses)
+    return any(awake_between(evidence.records(BenchFroze), *pause) > max_pause_s for pause in pauses)
 
 
 def _unserved_attempts(operations: Iterable[Operation], long_wait_s: float) -> Iterator[_Attempt]:

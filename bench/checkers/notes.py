@@ -21,7 +21,7 @@ from bench.core.evidence import Evidence
 from bench.core.expected import Expected
 from bench.core.timeline import (
     BenchFailed,
-    BenchStalled,
+    BenchFroze,
     Evicted,
     Exited,
     FaultBegan,
@@ -32,8 +32,8 @@ from bench.core.timeline import (
     PortTaken,
     RecoveryBegan,
     RecoveryFinished,
+    RecoveryOutcome,
     RoundEnded,
-    StallOutcome,
     Started,
     Status,
 )
@@ -70,7 +70,7 @@ PROTOCOL_ANOMALIES = (
     Anomaly.DIVERGED_REPLICAS,
 )
 """The anomalies that reveal a protocol error, such as two leaders. The others show only the effect on clients."""
-EARLY_OUTCOMES = (StallOutcome.CUT_SHORT, StallOutcome.GAVE_UP_WITHOUT_RESTART)
+EARLY_OUTCOMES = (RecoveryOutcome.CUT_SHORT, RecoveryOutcome.GAVE_UP_WITHOUT_RESTART)
 INTERRUPTED = re.compile(r"\bEINTR\b|[Ii]nterrupted system call")
 
 
@@ -132,34 +132,36 @@ def with_secondary_outage(results: Sequence[CheckResult], evidence: Evidence) ->
     """Return the results, marking a failure to recover as secondary in reports if another violation explains it."""
     recoveries_s = {ended.since_s for ended in evidence.records(RecoveryFinished)}
     outages = (result for result in results if result.verdict is Verdict.OUTAGE)
-    stall = next((outage for outage in outages if outage.since_s in recoveries_s), None)
-    cause = None if stall is None else _cause_of_stall(stall, results, evidence)
-    if stall is None or cause is None:
+    unrecovered = next((outage for outage in outages if outage.since_s in recoveries_s), None)
+    cause = None if unrecovered is None else _cause_of_failed_recovery(unrecovered, results, evidence)
+    if unrecovered is None or cause is None:
         return list(results)
-    noted = replace(cause, notes=(*cause.notes, f"with all faults healed, {stall.reason}"))
+    noted = replace(cause, notes=(*cause.notes, f"with all faults healed, {unrecovered.reason}"))
     results = _replacing(results, cause, noted)
-    return _replacing(results, stall, replace(stall, is_secondary=True))
+    return _replacing(results, unrecovered, replace(unrecovered, is_secondary=True))
 
 
 def _replacing(results: Sequence[CheckResult], old: CheckResult, new: CheckResult) -> list[CheckResult]:
     return [new if result is old else result for result in results]
 
 
-def _cause_of_stall(stall: CheckResult, results: Sequence[CheckResult], evidence: Evidence) -> CheckResult | None:
-    """Return the violation among `results` that explains `stall`, an outage in the recovery phase, or None.
+def _cause_of_failed_recovery(
+    unrecovered: CheckResult, results: Sequence[CheckResult], evidence: Evidence
+) -> CheckResult | None:
+    """Return the violation among `results` that explains `unrecovered`, an outage in the recovery phase, or None.
 
     That is an INVALID result, a crash that recurs during recovery, or another violation in the last round.
     """
-    assert stall.since_s is not None
+    assert unrecovered.since_s is not None
     last_round_s = max((ended.since_s for ended in evidence.records(RoundEnded)), default=0.0)
-    still_exiting = {exited.node for exited in evidence.records(Exited) if exited.at_s >= stall.since_s}
+    still_exiting = {exited.node for exited in evidence.records(Exited) if exited.at_s >= unrecovered.since_s}
     for violation in distinct_violations(results):
         if violation.verdict is Verdict.INVALID:
             return violation
         if violation.verdict is Verdict.CRASH:
             if still_exiting.intersection(violation.nodes):
                 return violation
-        elif violation is not stall and (violation.at_s or 0) >= last_round_s:
+        elif violation is not unrecovered and (violation.at_s or 0) >= last_round_s:
             return violation
     return None
 
@@ -168,13 +170,13 @@ def with_unread_data(results: Sequence[CheckResult], evidence: Evidence) -> list
     """Return the results, with a warning on the worst violation if recovery gave up before its final reads."""
     ended = max(evidence.records(RecoveryFinished), key=lambda ended: ended.at_s, default=None)
     worst = first_violation(results)
-    if worst is None or ended is None or ended.stall is None or ended.outcome not in EARLY_OUTCOMES:
+    if worst is None or ended is None or ended.failure is None or ended.outcome not in EARLY_OUTCOMES:
         return list(results)
     note = (
         f"the recovery phase gave up {ended.at_s - ended.since_s:.0f} s after the heal, and may have missed lost data"
     )
-    if ended.outcome is StallOutcome.CUT_SHORT:
-        note += f": {ended.stall.reason}"
+    if ended.outcome is RecoveryOutcome.CUT_SHORT:
+        note += f": {ended.failure.reason}"
     noted = replace(worst, notes=(*worst.notes, note), remedies=(*worst.remedies, Remedy.DIAGNOSE))
     return _replacing(results, worst, noted)
 
@@ -234,7 +236,7 @@ def _checks_passed_s(result: CheckResult, evidence: Evidence) -> list[float]:
         return starts_s
     # A test or an unfinished round has no record of its start, so the end of the previous one stands for it.
     ends_s = [ended.at_s for ended in rounds[-1:]]
-    ends_s += [ended.at_s for ended in evidence.records(RecoveryFinished) if ended.stall is None]
+    ends_s += [ended.at_s for ended in evidence.records(RecoveryFinished) if ended.failure is None]
     activity_s = [record.at_s for record in evidence.timeline if isinstance(record, FaultBegan | RecoveryBegan)]
     if result.verdict is Verdict.FAILED and result.at_s is not None and not rounds:
         activity_s.append(result.at_s)
@@ -288,9 +290,9 @@ def _machine_notes(result: CheckResult, evidence: Evidence, at_s: float) -> Iter
 
     # A freeze just before an outage can have started its election.
     recent_s = (result.since_s or at_s) - RECENT_WINDOW_S
-    stalls = [stall for stall in evidence.records(BenchStalled) if recent_s <= stall.at_s and stall.since_s <= at_s]
-    for stall in stalls[-MAX_NOTES_OF_A_KIND:]:
-        yield f"until {stall.at_s:.4f} the bench {stall.phrase}"
+    freezes = [freeze for freeze in evidence.records(BenchFroze) if recent_s <= freeze.at_s and freeze.since_s <= at_s]
+    for freeze in freezes[-MAX_NOTES_OF_A_KIND:]:
+        yield f"until {freeze.at_s:.4f} the bench {freeze.phrase}"
 
     # A lack of CPU can explain a missed deadline, but neither a wrong response nor a prompt error.
     loads = [load for load in evidence.records(Overloaded) if recent_s <= load.at_s <= at_s]

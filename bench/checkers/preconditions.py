@@ -114,8 +114,8 @@ def _may_hide_outage(precondition: Precondition, evidence: Evidence) -> bool:
     """
     if not precondition.requests or any(evidence.records(ShardsFound)):
         return True
-    stalls = _stalls(_requests_of_load(precondition, evidence), evidence)
-    return any(awake_between(evidence.timeline, *stall) >= precondition.deadline_s for stall in stalls)
+    gaps = _service_gaps(_requests_of_load(precondition, evidence), evidence)
+    return any(awake_between(evidence.timeline, *gap) >= precondition.deadline_s for gap in gaps)
 
 
 def _has_requests(precondition: Precondition, evidence: Evidence) -> bool:
@@ -195,9 +195,9 @@ def _is_isolated(node: str, at_s: float, evidence: Evidence) -> bool:
 def _has_served_load(precondition: Precondition, windows: set[_Interval], evidence: Evidence) -> bool:
     """Return whether the cluster served during the fault `windows`, and no heal cut a possible outage short."""
     requests = _requests_of_load(precondition, evidence)
-    for stall, window in itertools.product(_stalls(requests, evidence), windows):
-        is_cut_short = stall.contains(window.until_s)
-        if is_cut_short and window.until_s - max(stall.since_s, window.since_s) > precondition.deadline_s / 2:
+    for gap, window in itertools.product(_service_gaps(requests, evidence), windows):
+        is_cut_short = gap.contains(window.until_s)
+        if is_cut_short and window.until_s - max(gap.since_s, window.since_s) > precondition.deadline_s / 2:
             return False
     served = (op for op in requests if op.is_final)
     return any(window.contains(op.invoked_s) and window.contains(op.completed_s) for op in served for window in windows)
@@ -208,7 +208,7 @@ def _requests_of_load(precondition: Precondition, evidence: Evidence) -> list[Op
     return sorted((op for op in evidence.history if op.request.access is access), key=lambda op: op.invoked_s)
 
 
-def _stalls(requests: Sequence[Operation], evidence: Evidence) -> Iterator[_Interval]:
+def _service_gaps(requests: Sequence[Operation], evidence: Evidence) -> Iterator[_Interval]:
     """Yield the gaps in service. Each starts when a healthy majority gets a request, and ends when any is served."""
     served_s = [*sorted(op.completed_s for op in requests if op.is_final), math.inf]
     for majority in majorities(evidence):

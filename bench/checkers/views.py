@@ -17,7 +17,7 @@ from bench.core.analysis.membership import Membership
 from bench.core.analysis.periods import active_faults, cluster_fault_periods, down_periods, with_permanent_strands
 from bench.core.evidence import Evidence
 from bench.core.operations import Access
-from bench.core.timeline import BenchStalled, Ready, RecoveryBegan, ViewsPolled
+from bench.core.timeline import BenchFroze, Ready, RecoveryBegan, ViewsPolled
 from bench.core.verdict import CheckResult, Verdict
 
 CHECK = "views_converge"
@@ -59,8 +59,8 @@ def fault_free_periods(evidence: Evidence, since_s: float, also_busy: Iterable[I
     periods = (*faults, *backoff_periods(evidence.timeline))
     busy = [(period.since_s, period.until_s + period.lingers_s) for period in periods]
     busy += [(period.since_s, period.until_s + evidence.restart_s) for period in down_periods(evidence)]
-    # While the bench stalled, the nodes were stalled too, or were waiting for its syscall interceptor.
-    busy += [(stall.since_s, stall.at_s) for stall in evidence.records(BenchStalled)]
+    # While the bench froze, the nodes were frozen too, or were waiting for its syscall interceptor.
+    busy += [(freeze.since_s, freeze.at_s) for freeze in evidence.records(BenchFroze)]
     for began_s, ended_s in gaps_between([*busy, *also_busy], since_s, evidence.end_s):
         if ended_s - began_s > recovery_deadline_s(evidence.settings):
             yield began_s, ended_s
@@ -74,7 +74,7 @@ def _outages(evidence: Evidence, ready: Ready, calm_since_s: float, calm_until_s
         since_s = max(split_s, calm_since_s)
         until_s = min(agreed_s, calm_until_s)
         due_s = since_s + recovery_deadline_s(evidence.settings)
-        if until_s < due_s or liveness.reaches_stalled_recovery(evidence, since_s, until_s):
+        if until_s < due_s or liveness.reaches_failed_recovery(evidence, since_s, until_s):
             continue
         if ready.has_workload and not _has_written(evidence, since_s, (since_s + due_s) / 2):
             continue  # An idle cluster need not make progress, and one that refuses writes fails another check.

@@ -30,8 +30,8 @@ from bench.core.timeline import (
     Logged,
     PortTaken,
     RecoveryFinished,
+    RecoveryOutcome,
     ShutDown,
-    StallOutcome,
     Started,
     Stopped,
 )
@@ -88,7 +88,7 @@ class Outage(NamedTuple):
     lasted_s: float
     """Infinite if it did not end by itself."""
     recovery: RecoveryFinished | None = None
-    """The recovery phase that stalled on this outage, if any."""
+    """The recovery phase that failed because of this outage, if any."""
     is_leader_disk_hang: bool = False
     """Whether the leader's disk hung, and the outage outlasted that hang by one deadline at most."""
 
@@ -201,7 +201,7 @@ def _stops_in_order(crash: CrashEvent, evidence: Evidence) -> bool:
 
 def _has_recovered(crash: CrashEvent, evidence: Evidence) -> bool:
     """Return whether the node has restarted since the crash, and a recovery phase has then passed."""
-    passed_s = max((ended.at_s for ended in evidence.records(RecoveryFinished) if not ended.stall), default=0.0)
+    passed_s = max((ended.at_s for ended in evidence.records(RecoveryFinished) if not ended.failure), default=0.0)
     return any(
         start.node == crash.node and crash.began_s <= start.at_s < passed_s for start in evidence.records(Started)
     )
@@ -223,7 +223,7 @@ def _damaged_files(crash: CrashEvent, evidence: Evidence) -> str:
 
 def _damaged_node(outage: Outage, evidence: Evidence) -> str:
     """Return the names of the nodes with damaged files if the outage ended once they were killed, or else ""."""
-    if outage.recovery is None or outage.recovery.outcome is not StallOutcome.SERVED_WITHOUT_DAMAGED_NODES:
+    if outage.recovery is None or outage.recovery.outcome is not RecoveryOutcome.SERVED_WITHOUT_DAMAGED_NODES:
         return ""
     return ", ".join(sorted(Membership.of(evidence).damaged))
 
@@ -326,7 +326,7 @@ def _declared_outage(outage: Outage, evidence: Evidence) -> str:
         if entry.fault and entry.fault not in kinds:
             continue
         interval = (outage.since_s, outage.due_s)
-        if entry.until == "restart" and recovery and recovery.outcome is StallOutcome.RESTART_DID_NOT_HELP:
+        if entry.until == "restart" and recovery and recovery.outcome is RecoveryOutcome.RESTART_DID_NOT_HELP:
             interval = (recovery.at_s, recovery.at_s)  # The restart has voided the earlier lines.
         if has_expected_log_line(entry, evidence, outage.result.nodes, *interval):
             return str(entry)

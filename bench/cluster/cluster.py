@@ -97,7 +97,7 @@ class Cluster:
     * An argument is converted to its type, such as ``"hold"`` to `Mode.HOLD`, or refused with a UserError.
     * A method that waits raises `WaitTimeoutError` after `timeout_s` seconds. The default is 20 s or ten election
       timeouts, whichever is longer, and in a round long enough to prove an outage. `wait_until` says what extends it.
-      Time during which the host machine stalls does not count.
+      Time during which the host machine freezes does not count.
     * A method that acts "until the block ends" needs a ``with`` statement. Without one, the test fails when it ends.
     * Faults can overlap, and end independently. The end of the test or round heals all that are left.
     * A capability that the cluster lacks raises UnsupportedError, which skips the test.
@@ -833,7 +833,7 @@ class Cluster:
     def recover(self) -> None:
         """Stop background clients and applications, heal, wait for convergence, and read back every acknowledged write.
 
-        Every run ends like this, so only a test that continues afterwards needs the call. If the cluster stalls, the
+        Every run ends like this, so only a test that continues afterwards needs the call. If it does not recover, the
         run is an OUTAGE. The load of a round continues afterwards.
         """
         RecoveryPhase(self.backend, self.injector).run()
@@ -854,7 +854,7 @@ class Cluster:
         deadline_s = backend.clock.awake_s + seconds
         if until is None:
             while backend.clock.awake_s < deadline_s:  # In steps, because each notices the nodes that have exited.
-                backend.pass_time(min(self.now_s + MAX_POLL_S, deadline_s + backend.clock.stalled_s))
+                backend.pass_time(min(self.now_s + MAX_POLL_S, deadline_s + backend.clock.frozen_s))
             return None
         last_failure: FailedRequestError | None = None
         while True:
@@ -870,7 +870,7 @@ class Cluster:
                 return None
             # Pause for longer after a slow poll, so that polling does not starve the nodes of CPU.
             pause_s = min(POLL_S + 2 * (backend.clock.awake_s - polled_s), MAX_POLL_S)
-            backend.pass_time(min(self.now_s + pause_s, deadline_s + backend.clock.stalled_s))
+            backend.pass_time(min(self.now_s + pause_s, deadline_s + backend.clock.frozen_s))
 
     def wait_until(
         self, condition: Callable[[], T | None], what: str = "the condition holds", timeout_s: Seconds | None = None
@@ -1093,7 +1093,7 @@ class Cluster:
                 return
 
     def wait_past_deadline(self) -> None:
-        """Wait until a majority has been healthy for long enough that a further stall counts as an outage.
+        """Wait until a majority has been healthy for long enough that missing service now counts as an outage.
 
         Generated tests call this while clients run. Nothing fails if no majority becomes healthy.
         """

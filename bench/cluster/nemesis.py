@@ -42,7 +42,7 @@ class Nemesis:
         self._queue: list[tuple[float, Callable[[], None]]] = []
         self._client_numbers = itertools.count()
         self._began_s = 0.0
-        """The cluster's `awake_s` at schedule time 0. A stall of the machine thus shortens no fault."""
+        """The cluster's `awake_s` at schedule time 0. A freeze of the machine thus shortens no fault."""
 
     def run(self, *, start_nodes: bool = True) -> None:
         """Run the schedule to its end, and restart live nodes that crash. `start_nodes` starts the nodes at time 0."""
@@ -70,9 +70,9 @@ class Nemesis:
         while queue and queue[0][0] <= until_s:
             at_s, action = queue.pop(0)
             if self._began_s + at_s > backend.clock.awake_s:
-                backend.pass_time(self._began_s + at_s + backend.clock.stalled_s)
+                backend.pass_time(self._began_s + at_s + backend.clock.frozen_s)
             action()
-        backend.pass_time(self._began_s + until_s + backend.clock.stalled_s)
+        backend.pass_time(self._began_s + until_s + backend.clock.frozen_s)
 
     def _poll_statuses(self, at_s: float) -> None:
         self._backend.poll_statuses()

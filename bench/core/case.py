@@ -57,7 +57,7 @@ class Timings(NamedTuple):
     def outage_after_s(self) -> float:
         """The seconds without service that count as an outage: ten election timeouts, but at least 5 s.
 
-        A busy machine or a real disk can stall for that long.
+        A busy machine or a real disk can be that slow.
         """
         return max(10 * self.election_timeout_s, 5.0)
 
@@ -159,7 +159,7 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
     timeout_scale: TimeoutScale = 1.0
     """The multiplier for every cluster deadline: to start, elect a leader, converge and serve again.
 
-    A value below 1 shortens only the time after which a stall counts as an outage or a loss.
+    A value below 1 shortens only the time after which missing service counts as an outage, or missing data as a loss.
     """
     disk: DiskModel | None = None
     """The model for a power loss of a live node. None means ``"ext4"``."""

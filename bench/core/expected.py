@@ -30,7 +30,7 @@ class Expected(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
     narrower than `"slow_disk"`: it matches only an outage that lasts while the leader's disk hangs."""
     until: Literal["service", "restart"] = "service"
     """How long a match of `log` applies: until its node serves again, or until it restarts. Use `"restart"` if a broken
-    node still forwards requests. If the recovery phase then stalls, it restarts that node.
+    node still forwards requests. If the recovery phase then fails, it restarts that node.
     """
 
     def __post_init__(self) -> None:

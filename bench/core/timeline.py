@@ -560,7 +560,7 @@ class RecoveryBegan(Record, frozen=True):
 
 
 class Probed(NodeRecord, frozen=True):
-    """The record that the bench sent its own request as `client`, to test whether a stalled cluster serves."""
+    """The record that the bench sent its own request as `client`, to test whether a silent cluster serves."""
 
     client: int
     since_s: float | None = None
@@ -583,7 +583,7 @@ class BareMajority(Record, frozen=True):
         return f"had paused all but {listed(self.nodes)} for one write"
 
 
-class Stall(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class RecoveryFailure(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The description of a cluster that did not recover in time after all faults were healed."""
 
     at_s: float
@@ -596,7 +596,7 @@ class Stall(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Whether the only problem was that a node's own copy stayed behind."""
 
 
-class StallOutcome(StrEnum):
+class RecoveryOutcome(StrEnum):
     """The outcome of waiting longer or restarting nodes when a cluster does not serve after all faults are healed."""
 
     SERVED_WITHOUT_DAMAGED_NODES = auto()
@@ -616,11 +616,11 @@ class StallOutcome(StrEnum):
 
 
 class RecoveryFinished(Record, frozen=True):
-    """The end of the recovery phase, which tests the cluster healed at `since_s`. `stall` is set if it was stuck."""
+    """The end of the recovery phase, which tests the cluster healed at `since_s`. `failure` is set if it was stuck."""
 
     since_s: float
-    stall: Stall | None = None
-    outcome: StallOutcome | None = None
+    failure: RecoveryFailure | None = None
+    outcome: RecoveryOutcome | None = None
 
 
 # The bench itself
@@ -674,7 +674,7 @@ class BenchFailed(Record, frozen=True):
         return f"failed: {self.detail}"
 
 
-class BenchStalled(Record, frozen=True):
+class BenchFroze(Record, frozen=True):
     """The end of a period from `since_s` in which the bench did not run, as after Ctrl-Z. This is not a failure."""
 
     since_s: float
@@ -683,7 +683,7 @@ class BenchStalled(Record, frozen=True):
 
     @property
     def phrase(self) -> str:
-        return f"stalled for {self.lasted_s:.1f} s, which does not count towards deadlines"
+        return f"froze for {self.lasted_s:.1f} s, which does not count towards deadlines"
 
 
 class NoPacketDrops(Record, frozen=True):

@@ -12,8 +12,8 @@ from bench.checkers import (
     fault_coverage,
     liveness,
     operators,
-    stalls,
     statuses,
+    unproven_outages,
     views,
 )
 from bench.checkers.traces import leaderships, transitions
@@ -37,7 +37,7 @@ SKIP_NOTICES = (
     fault_coverage.without_packet_drops,
     fault_coverage.half_closes,
     fault_coverage.uncounted_faults,
-    liveness.stalls_of_the_bench,
+    liveness.freezes_of_the_bench,
     fault_coverage.rounds_with_unmet_precondition,
 )
 """The functions that only list what a run has skipped. They run after all checks."""
@@ -52,7 +52,7 @@ def table(of_workload: Iterable[Check], of_test: Iterable[Check]) -> list[AnyChe
         statuses.statuses_are_consistent,
         liveness.service_recovers,
         liveness.healthy_majority_is_available,
-        stalls.service_resumes_during_faults,
+        unproven_outages.service_resumes_during_faults,
         views.views_converge,
         operators.operator_requests_succeed,
         *of_test,

@@ -16,7 +16,7 @@ from bench.checkers.client_errors import unless_client_error
 from bench.checkers.fault_coverage import faults_hit, some_fault_hit
 from bench.checkers.liveness import healthy_majority_is_available, is_without_data, recovery_deadline_s
 from bench.checkers.notes import with_notes, with_other_anomalies, with_secondary_outage, with_unread_data
-from bench.checkers.stalls import service_resumes_during_faults
+from bench.checkers.unproven_outages import service_resumes_during_faults
 from bench.checkers.unrecorded import unless_explained, with_advice_on_requests, with_note_on_blocks
 from bench.core.analysis.other_clients import UnrecordedWrites
 from bench.core.analysis.periods import fault_periods, last_correct_s

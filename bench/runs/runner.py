@@ -17,7 +17,7 @@ from bench.checkers.client_errors import unless_client_error
 from bench.checkers.fault_coverage import coverage_of
 from bench.checkers.notes import with_notes
 from bench.checkers.preconditions import why_unmet
-from bench.checkers.stalls import failover_s
+from bench.checkers.unproven_outages import failover_s
 from bench.cluster.backend import fail_fast
 from bench.cluster.cluster import Cluster
 from bench.cluster.earlier_keys import release_earlier_keys
@@ -422,11 +422,15 @@ class Session:
         """
         if self._keeps_faults or isinstance(error, FailFastError):
             return True
-        if isinstance(error, WaitTimeoutError) and timeout_fails_test(self._spec.manifest) and self._is_stalled():
+        if (
+            isinstance(error, WaitTimeoutError)
+            and timeout_fails_test(self._spec.manifest)
+            and self._has_unproven_outage()
+        ):
             RecoveryPhase(self._backend, self._cluster.injector, self._spec.workload).probe_majority()
         return False
 
-    def _is_stalled(self) -> bool:
+    def _has_unproven_outage(self) -> bool:
         """Return whether the cluster lacks a leader or leaves requests unserved, although a failover should be over."""
         backend = self._backend
         fault_s = max((began.at_s for began in select(backend.timeline, FaultBegan)), default=0.0)

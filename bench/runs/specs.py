@@ -13,7 +13,7 @@ from msgspec import Meta
 from bench import PROGRAM
 from bench.backends.live.capabilities import why_unsupported_here
 from bench.checkers.fault_coverage import some_fault_hit
-from bench.checkers.stalls import service_resumes_during_faults
+from bench.checkers.unproven_outages import service_resumes_during_faults
 from bench.cluster.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.cluster.round_engine.modifiers import MODIFIERS
@@ -106,7 +106,7 @@ class RunSpec:
     """Who starts the nodes: the bench ("ready"), or the test ("deferred"). With "manual", it also sets them up."""
     has_recovery_phase: bool = True
     diagnose: bool = False
-    """Whether a recovery phase that stalls waits longer and restarts all nodes, to find out what ends the outage."""
+    """Whether a recovery phase that fails waits longer and restarts all nodes, to find out what ends the outage."""
     probes_service: bool = True
     """Whether the bench sends extra requests to detect outages. Needless if the test's load tries every node.
 

@@ -168,8 +168,8 @@ class SearchRoundRunner(RoundRunner):
         if planned.name in OPENING_ROUNDS:  # A later check would let the next round add its faults to the finding.
             self._fail_fast.check()
         # A finding already incurs a time penalty. Adding the outage's duration would starve the round.
-        has_stalled = bool(missed) and self._verdict is Verdict.OUTAGE
-        self._charge(until_s=since_s if has_stalled else self._cluster.now_s)
+        has_met_outage = bool(missed) and self._verdict is Verdict.OUTAGE
+        self._charge(until_s=since_s if has_met_outage else self._cluster.now_s)
         return missed
 
     def _charge(self, until_s: float) -> None:

@@ -13,7 +13,7 @@ from bench.search.context import RECOVERY, CaseEvent, Executions, with_events
 from bench.search.seeds import Ranges, difference, ranges_of, union
 
 LONG_RUN_S = 20.0
-"""Progress shows the time of a round that takes longer than this, because its cluster may have stalled."""
+"""Progress shows the time of a round that takes longer than this, because its cluster may have an outage."""
 
 
 class RoundProgress:

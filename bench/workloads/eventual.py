@@ -22,7 +22,7 @@ from bench.core.analysis.periods import after_awake, cluster_fault_periods
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Request
 from bench.core.text.phrases import short
-from bench.core.timeline import BenchStalled
+from bench.core.timeline import BenchFroze
 from bench.core.verdict import Anomaly, Check, CheckResult, Verdict, passed
 from bench.core.workload import KeyState, OpGenerator, WasWritten, Workload
 from bench.workloads.key_value.anomalies import shown_value
@@ -38,7 +38,7 @@ REPLACED_SHARE = 0.5
 """The share of its new keys that a client later overwrites or deletes. The others remain, to show lost writes."""
 TIE_S = 1.0
 """Writes within this many seconds of each other may get the same timestamp, so either may win."""
-NOT_READ = "because the final reads stalled at another key or node"
+NOT_READ = "because the final reads got stuck at another key or node"
 
 
 def _generator(client: int, rng: Random, deletes: float = 0) -> OpGenerator:
@@ -189,7 +189,7 @@ def _final_states(evidence: Evidence) -> Iterator[_FinalState]:
     faults_ended_s = healed_s(evidence)
     wait_s = settling_s(evidence.settings)
     backoff_s = backoff_end_s(evidence.timeline)
-    stalls = list(evidence.records(BenchStalled))
+    freezes = list(evidence.records(BenchFroze))
     removed = {node for node, member_state in Membership.of(evidence).items() if member_state is MemberState.REMOVED}
     for history in key_histories(evidence).values():
         if not history.effects:
@@ -197,7 +197,7 @@ def _final_states(evidence: Evidence) -> Iterator[_FinalState]:
         quiet_s = max(faults_ended_s, _last_write_s(history))
         last = {op.node: op for op in history.reads if op.invoked_s >= quiet_s and op.node not in removed}
         reads = [last[node] for node in sorted(last)]
-        due_s = after_awake(stalls, max(quiet_s, backoff_s), wait_s)
+        due_s = after_awake(freezes, max(quiet_s, backoff_s), wait_s)
         is_overdue = bool(reads) and all(read.invoked_s >= due_s for read in reads)
         yield _FinalState(history, reads, quiet_s, is_overdue)
 

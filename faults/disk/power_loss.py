@@ -21,7 +21,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 
-from faults import stalls
+from faults import freezes
 from faults.disk.chunk_file import ChunkFile
 from faults.disk.data_loss import DataLoss, DiskModel
 from faults.disk.folder_trees import Inode, Tree, differences, inode_of, list_folder, rebuild, synced_tree, walk
@@ -247,7 +247,7 @@ class SyncTracker:
         """Prepare for a power loss: wait up to `CATCH_UP_S` until all synced content is copied, at any CPU cost."""
         with self._lock:
             self._budget_s = math.inf
-        stalls.poll(self.catch_up, CATCH_UP_S, CATCH_UP_POLL_S)
+        freezes.poll(self.catch_up, CATCH_UP_S, CATCH_UP_POLL_S)
 
     def _write_back(self, file: TrackedFile, span: range = WHOLE_FILE, *, is_budgeted: bool = False) -> None:
         """Save the bytes `span` as durable. With `is_budgeted`, postpone a large copy if CPU time is short."""

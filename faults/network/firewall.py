@@ -20,7 +20,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 
-from faults import stalls
+from faults import freezes
 from faults.links import Route
 from faults.network.child_sockets import TcpInfo, TcpSocket
 from faults.network.sockets import ESTABLISHED, LISTEN, SYN_SENT, keepalives_due_s
@@ -237,10 +237,10 @@ class Firewall:
 
     def _hold_connections(self, routes: Collection[Route]) -> list[_ProxySocket]:
         """Duplicate and return Toxiproxy's sockets for these routes, including connections that are just opening."""
-        began_s = stalls.awake_s()
+        began_s = freezes.awake_s()
         quiet_scans = dict.fromkeys(_sources(routes), 0)
         while unsettled := [source for source, count in quiet_scans.items() if count < QUIET_SCANS]:
-            waited_s = stalls.awake_s() - began_s
+            waited_s = freezes.awake_s() - began_s
             is_stuck = waited_s > SETTLE_S and not any(self._servers[source].is_busy() for source in unsettled)
             for source in unsettled:
                 is_quiet = self._scan(source, routes)

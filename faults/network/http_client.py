@@ -12,7 +12,7 @@ from urllib.parse import quote
 import msgspec
 from httptools import HttpParserError, HttpResponseParser
 
-from faults import stalls
+from faults import freezes
 from faults.links import Address
 
 RECV_BYTES = 1 << 16
@@ -125,7 +125,7 @@ class ResponseReader:
     def read(self, connection: socket.socket, count: int) -> list[HttpResponse]:
         """Wait for `count` responses. Raises OSError if the connection ends, or HttpParserError if it is not HTTP."""
         while len(self._responses) < count:
-            if data := stalls.retry_after_stall(lambda: connection.recv(RECV_BYTES)):
+            if data := freezes.retry_after_freeze(lambda: connection.recv(RECV_BYTES)):
                 self._parser.feed_data(data)
             elif self._ends_at_close:
                 self.on_message_complete()

@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 
 import psutil
 
-from faults import stalls
+from faults import freezes
 from faults.errors import UserError
 from faults.host import host
 from faults.links import Address, Route
@@ -270,8 +270,8 @@ class ToxiproxyServer:
 
         If the port is taken, Toxiproxy logs an error and keeps running, so an HTTP check could reach another process.
         """
-        deadline = stalls.awake_s() + self.start_deadline_s
-        while process.alive and stalls.awake_s() < deadline:
+        deadline = freezes.awake_s() + self.start_deadline_s
+        while process.alive and freezes.awake_s() < deadline:
             if host.is_listening(self.api) and self._listens(process):  # The second test is slow.
                 return
             time.sleep(START_POLL_S)

@@ -27,7 +27,7 @@ from typing import Any
 
 import psutil
 
-from faults import stalls
+from faults import freezes
 from faults.host import host
 from faults.processes import proc, supervisor
 from faults.processes.private_multiprocessing import CONTEXT, Finalize, start_forkserver, wait
@@ -216,8 +216,8 @@ class ManagedProcess:
 
     def wait_while_exiting(self) -> None:
         """If the program is exiting or was sent a fatal signal, wait up to `STOP_DEADLINE_S` for the outcome."""
-        deadline_s = stalls.awake_s() + STOP_DEADLINE_S
-        while self.alive and self.is_exiting and stalls.awake_s() < deadline_s:
+        deadline_s = freezes.awake_s() + STOP_DEADLINE_S
+        while self.alive and self.is_exiting and freezes.awake_s() < deadline_s:
             self.kill_childless_wrapper()
             self.wait(supervisor.KILL_POLL_S)
 
@@ -229,8 +229,8 @@ class ManagedProcess:
         sent = self._signal_monitor.sent_by_this_process(self._supervisor_pid)
         if sent is None or is_alive(sent.pid) or not self.alive or not is_alive(self.pid):
             return
-        died_s = self._died_s.setdefault(sent.pid, stalls.awake_s())
-        if stalls.awake_s() < died_s + WRAPPER_EXIT_S:
+        died_s = self._died_s.setdefault(sent.pid, freezes.awake_s())
+        if freezes.awake_s() < died_s + WRAPPER_EXIT_S:
             return
         if sent.parent_is_shell:
             supervisor.send_signal([self.pid], signal.SIGKILL)
@@ -304,14 +304,14 @@ class ManagedProcess:
         """Send SIGSTOP to all processes and wait until they stop. Raises ProcessLookupError on an exit or a timeout."""
         if self._is_paused_by_user:
             return
-        deadline = stalls.awake_s() + STOP_DEADLINE_S
+        deadline = freezes.awake_s() + STOP_DEADLINE_S
         halted: list[int] = []
         while True:
             pids = self.pids()
             # Until a process has stopped it can fork, so the list has to be the same twice.
             if pids == halted and is_alive(self.pid):
                 break
-            if not self.alive or stalls.awake_s() > deadline:
+            if not self.alive or freezes.awake_s() > deadline:
                 raise ProcessLookupError(f"{self._name} is not running, so it cannot be paused")
             supervisor.send_signal(pids, signal.SIGSTOP)
             time.sleep(POLL_S)
@@ -351,9 +351,9 @@ class ManagedProcess:
         if exits_by_itself and self.pids():
             _wait_for(self._control, grace_s)
         supervisor.send_signal(self.pids(), signal.SIGTERM)
-        deadline = stalls.awake_s() + grace_s
+        deadline = freezes.awake_s() + grace_s
         while self.alive:
-            left_s = deadline - stalls.awake_s()
+            left_s = deadline - freezes.awake_s()
             if left_s <= 0:
                 break
             self.resume()
@@ -496,9 +496,9 @@ def redirect_output(output: Path) -> None:
 
 def _wait_for(readable: socket.socket | int, timeout_s: float | None) -> None:
     """Wait until `readable` has data, or for `timeout_s`, not counting time in which this process was suspended."""
-    began_s = stalls.awake_s()
+    began_s = freezes.awake_s()
     left_s = timeout_s
     while not wait([readable], left_s) and timeout_s is not None:
-        left_s = began_s + timeout_s - stalls.awake_s()
+        left_s = began_s + timeout_s - freezes.awake_s()
         if left_s <= 0:
             return

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 import psutil
 
-from faults import stalls
+from faults import freezes
 
 STOP_DEADLINE_S = 1.0
 STOP_POLL_S = 0.001
@@ -24,7 +24,7 @@ def stopped(process: psutil.Process) -> Iterator[list[Registers]]:
     was_paused = process.status() == psutil.STATUS_STOPPED
     process.suspend()
     try:
-        yield stalls.poll(lambda: _registers(process), STOP_DEADLINE_S, STOP_POLL_S)
+        yield freezes.poll(lambda: _registers(process), STOP_DEADLINE_S, STOP_POLL_S)
     finally:
         if not was_paused:
             process.resume()

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from functools import lru_cache
 from pathlib import Path
 
-from faults import stalls
+from faults import freezes
 from faults.disk.file_syscalls import FileSyscall
 from faults.processes import proc
 from faults.syscalls import seccomp
@@ -59,7 +59,7 @@ class Breakpoint:
         self._is_decided.wait(GIVE_UP_S)
         with self._lock:
             self._is_decided.set()
-        stalls.poll(lambda: proc.state(self._thread) in proc.HALTED, STOP_DEADLINE_S, POLL_S)
+        freezes.poll(lambda: proc.state(self._thread) in proc.HALTED, STOP_DEADLINE_S, POLL_S)
         return proc.state(self._thread) not in proc.DEAD
 
 

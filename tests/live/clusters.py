@@ -65,7 +65,7 @@ def time_out_when(is_stuck: Callable[[], object], monkeypatch: pytest.MonkeyPatc
     def awake_s() -> float:
         return time.monotonic() + (next(skips_s) if is_stuck() else 0)
 
-    monkeypatch.setattr("bench.backends.live.waiting.stalls", SimpleNamespace(awake_s=awake_s))
+    monkeypatch.setattr("bench.backends.live.waiting.freezes", SimpleNamespace(awake_s=awake_s))
 
 
 def has_exited(pid: int) -> bool:

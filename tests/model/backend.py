@@ -31,7 +31,7 @@ from bench.core.case import Plan
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Operation, Outcome, Request, Response
 from bench.core.status import DEFAULT_KEY, UNKNOWN_ROLE, NodeStatus, to_record
-from bench.core.timeline import BenchStalled, DiskFailed, Exited, Killed, Ready, ShutDown, Started, StartSuppressed
+from bench.core.timeline import BenchFroze, DiskFailed, Exited, Killed, Ready, ShutDown, Started, StartSuppressed
 from bench.core.workload import ClientState, Rate
 from bench.runs import runner
 from bench.systems.config.probes import PROBE_NAME, PROBE_TEXT
@@ -73,7 +73,7 @@ def in_place_of_processes(new_backend: Callable[..., Backend]) -> Iterator[None]
 
 
 class ModelBackend(Backend):
-    """A cluster of the model. Its engine's clock stands still while the machine stalls."""
+    """A cluster of the model. Its engine's clock stands still while the machine freezes."""
 
     def __init__(self, design: Design, plan: Plan, recorder: Recorder | None, **options: Any) -> None:
         definition = SystemSpec.parse(plan.system).definition
@@ -81,7 +81,7 @@ class ModelBackend(Backend):
         why_unsupported = functools.cache(lambda need: UNSUPPORTED.get(need) or definition.why_unsupported(need))
         self.forgets_after_s = definition.forgets_after_s
         self.engine = Engine(plan.seed)
-        self._stalled_s = 0.0
+        self._frozen_s = 0.0
         self.system = System(design, plan.nodes, plan.settings.deadline_s, self._on_exit)
         self.system.on_failed_fsync = lambda node: self.timeline.record(DiskFailed(self.now_s, node, "failed_fsync"))
         self._links = _Links(plan.nodes, self.engine)
@@ -148,18 +148,18 @@ class ModelBackend(Backend):
 
     @property
     def now_s(self) -> float:
-        return self.engine.now + self._stalled_s
+        return self.engine.now + self._frozen_s
 
     def _read_clock(self) -> tuple[float, float]:
-        return self.now_s, self._stalled_s
+        return self.now_s, self._frozen_s
 
-    def stall(self, seconds: float) -> None:
+    def freeze(self, seconds: float) -> None:
         """Freeze the bench and all nodes."""
         since_s = self.now_s
-        self._stalled_s += seconds
-        self.system.note_stall()
-        self._links.note_stall(seconds)
-        self.timeline.record(BenchStalled(self.now_s, since_s, seconds))
+        self._frozen_s += seconds
+        self.system.note_freeze()
+        self._links.note_freeze(seconds)
+        self.timeline.record(BenchFroze(self.now_s, since_s, seconds))
 
     def deadline_s(self, timeout_s: float) -> float:
         return super().deadline_s(timeout_s) + max(0.0, backoff_end_s(self.timeline) - self.now_s)
@@ -168,7 +168,7 @@ class ModelBackend(Backend):
         return self.engine.repeating(interval_s, action)
 
     def pass_time(self, until_s: float) -> None:
-        self.engine.run(max(until_s - self._stalled_s, self.engine.now + TICK_S))
+        self.engine.run(max(until_s - self._frozen_s, self.engine.now + TICK_S))
         self.fail_fast.raise_if_stopping()
 
     def wait_until(
@@ -366,7 +366,7 @@ class _Links(Links):
         for at_s in {now_s, *(self._silent_until_s[link] for link in previous)}:
             self._engine.at(max(at_s, now_s), self._update)
 
-    def note_stall(self, seconds: float) -> None:
+    def note_freeze(self, seconds: float) -> None:
         """Let the time pass for TCP, whose timers run while processes are frozen."""
         for link in self._cut_s:
             self._cut_s[link] -= seconds

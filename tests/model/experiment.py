@@ -29,7 +29,7 @@ from tests.model.backend import TEST_PREFIX, ModelBackend, in_place_of_processes
 from tests.model.system import Design, Shape, UnavailableError, Version
 
 KEY = "price"
-STALL_S = 30.0
+FREEZE_S = 30.0
 LIMIT_S = 120.0
 """The limit on one experiment, in real seconds."""
 OTHER_FIELDS = {
@@ -91,13 +91,13 @@ class Noise(NamedTuple):
     """The rate of each background client."""
     timeout_scale: float = 0.2
     has_slow_follower: bool = False
-    machine_stalls: bool = False
+    machine_freezes: bool = False
     is_shared: bool = False
     """Whether the fixture is `shared_cluster`."""
     diagnose: bool = False
     """Whether to continue after a failure, as with --cluster-diagnose.
 
-    Its further steps against a stall take five times as long.
+    Its further steps after a failed recovery take five times as long.
     """
 
 
@@ -260,8 +260,8 @@ class _Test:
         cluster.wait(0.4 * seconds)
         if self._sends_requests:
             cluster.send(step.node, Get(KEY, Freshness.LINEARIZABLE))
-        if self._noise.machine_stalls:
-            self._backend.stall(STALL_S)
+        if self._noise.machine_freezes:
+            self._backend.freeze(FREEZE_S)
         cluster.wait(0.45 * seconds)
         if step.heals:
             cluster.heal(step.node)

@@ -28,7 +28,7 @@ noises = st.builds(
     requests_per_deadline=st.sampled_from([5.0, 0.5, 20.0]),
     timeout_scale=st.sampled_from([*[0.2] * 12, 0.3, 0.3, 0.5, 1.0]),  # Longer deadlines cost more time.
     has_slow_follower=st.booleans(),
-    machine_stalls=st.booleans(),
+    machine_freezes=st.booleans(),
     is_shared=st.booleans(),
     diagnose=st.sampled_from([*[False] * 15, True]),
 )

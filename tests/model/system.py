@@ -316,8 +316,8 @@ class System:
         elif self.is_under_load:
             self._blocked_since_s = min(self._blocked_since_s, self._now_s)
 
-    def note_stall(self) -> None:
-        """Allow for the election that a stall of the machine may cause."""
+    def note_freeze(self) -> None:
+        """Allow for the election that a freeze of the machine may cause."""
         self._blocked_since_s += self._deadline_s / 5
         for name in self._hung_writes_s:
             self._hung_writes_s[name] += self._deadline_s / 5

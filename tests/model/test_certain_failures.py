@@ -9,7 +9,7 @@ import pytest
 from bench.cluster.cluster import Cluster
 from bench.core.case import Settings
 from bench.core.evidence import Evidence
-from bench.core.timeline import RecoveryBegan, RecoveryFinished, StallOutcome
+from bench.core.timeline import RecoveryBegan, RecoveryFinished, RecoveryOutcome
 from bench.core.verdict import CheckResult, Verdict
 from bench.core.workload import Rate
 from bench.report.brief import early_brief
@@ -130,7 +130,7 @@ def test_a_run_stops_at_its_wanted_failure_without_a_recovery(scenario: Scenario
 
 def test_the_recovery_after_an_outage_gives_up_after_one_deadline_and_says_so(tmp_path: Path) -> None:
     run = run_with(wedge, tmp_path)
-    assert recovery_of(run).outcome is StallOutcome.CUT_SHORT
+    assert recovery_of(run).outcome is RecoveryOutcome.CUT_SHORT
     assert f"gave up {DEADLINE_S} s after the heal, and may have missed lost data" in run.decisive.notes[-1]
 
 
@@ -149,13 +149,13 @@ def test_a_short_recovery_still_finds_a_lost_write(tmp_path: Path) -> None:
 @pytest.mark.parametrize("limit", ['"any"', "60"])
 def test_an_outage_that_may_be_expected_gets_the_whole_recovery(limit: str, tmp_path: Path) -> None:
     run = run_with(wedge, tmp_path, f"expected = [{{ outage = {limit} }}]")
-    assert recovery_of(run).outcome is StallOutcome.SERVED_AFTER_RESTART
+    assert recovery_of(run).outcome is RecoveryOutcome.SERVED_AFTER_RESTART
 
 
 @pytest.mark.parametrize("fields", [{"ignored": ["no writes"]}, {"is_wanted": lambda _: False}])
 def test_an_outage_that_is_ignored_or_not_wanted_shortens_no_recovery(fields: dict[str, Any], tmp_path: Path) -> None:
     run = run_with(wedge, tmp_path, **fields)
-    assert recovery_of(run).outcome is StallOutcome.GAVE_UP_WITHOUT_RESTART
+    assert recovery_of(run).outcome is RecoveryOutcome.GAVE_UP_WITHOUT_RESTART
 
 
 def test_a_short_recovery_is_never_valid(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

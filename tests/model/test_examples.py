@@ -39,10 +39,10 @@ OUTAGES = {
         (Step(FaultKind.KILL, "n3"), Step(FaultKind.ISOLATE, "n1"), Step(FaultKind.ISOLATE, "n3", heals=False)),
     ),
     "a single write hangs": Experiment(Design(Shape.LEADER, bug=Bug.NEEDS_EVERY_NODE, hangs=True), ISOLATE_N3),
-    "the machine stalls in the middle of the outage": Experiment(
+    "the machine freezes in the middle of the outage": Experiment(
         Design(Shape.LEADER, bug=Bug.NEEDS_EVERY_NODE),
         (Step(FaultKind.ISOLATE, "n3", deadlines=1.9),),
-        Noise(clients=1, requests_per_deadline=20, machine_stalls=True),
+        Noise(clients=1, requests_per_deadline=20, machine_freezes=True),
     ),
     "every client waits for its timeout": Experiment(
         Design(Shape.LEADERLESS, bug=Bug.NEEDS_EVERY_NODE, hangs=True), ISOLATE_N3, Noise(clients=3)
@@ -138,19 +138,19 @@ def test_nodes_that_the_bench_leaves_down_are_no_outage(
 def test_a_slow_client_that_keeps_missing_the_leader_of_its_shard_sees_no_outage(run: RunExperiment) -> None:
     design = Design(Shape.SHARDED, fields=LEADER, hangs=True)
     pause = Step(FaultKind.SIGSTOP, "n1", heals=False)
-    noise = Noise(client_timeout_s=60, clients=1, requests_per_deadline=0.5, machine_stalls=True)
+    noise = Noise(client_timeout_s=60, clients=1, requests_per_deadline=0.5, machine_freezes=True)
 
     result = run(Experiment(design, (pause, Step(FaultKind.SIGKILL, "n1"), pause), noise))
 
     assert result.verdict is Verdict.VALID, str(result)
 
 
-@pytest.mark.parametrize(("machine_stalls", "is_outage"), [(False, True), (True, False)])
-def test_a_stall_during_a_cut_lengthens_the_backoff_in_which_no_service_is_due(
-    run: RunExperiment, machine_stalls: bool, is_outage: bool
+@pytest.mark.parametrize(("machine_freezes", "is_outage"), [(False, True), (True, False)])
+def test_a_freeze_during_a_cut_lengthens_the_backoff_in_which_no_service_is_due(
+    run: RunExperiment, machine_freezes: bool, is_outage: bool
 ) -> None:
     steps = Step(FaultKind.ISOLATE, "n2", deadlines=0.05), Step(FaultKind.KILL, "n3")
-    noise = Noise(clients=2, machine_stalls=machine_stalls)
+    noise = Noise(clients=2, machine_freezes=machine_freezes)
 
     result = run(Experiment(Design(Shape.LEADER, bug=Bug.NEEDS_EVERY_NODE), steps, noise))
 

@@ -51,21 +51,21 @@ def rival_primaries(deadlines: float) -> Experiment:
     return Experiment(
         Design(Shape.ASYNCHRONOUS, bug=Bug.NEEDS_EVERY_NODE, fields=LEADER),
         (Step(FaultKind.ISOLATE, "n1"), Step(FaultKind.KILL, "n2"), last),
-        Noise(clients=1, requests_per_deadline=0.5, machine_stalls=True),
+        Noise(clients=1, requests_per_deadline=0.5, machine_freezes=True),
     )
 
 
-def test_rival_primaries_get_no_probe_so_their_stall_is_undecided(run: RunExperiment) -> None:
+def test_rival_primaries_get_no_probe_so_their_outage_is_undecided(run: RunExperiment) -> None:
     result = run(rival_primaries(deadlines=2))
 
-    (stall,) = (check for check in result.results if check.verdict is Verdict.UNKNOWN)
-    assert "served no write for 3.5 s" in stall.reason
-    assert "going for 3 s more" in stall.advice[0]
+    (unproven,) = (check for check in result.results if check.verdict is Verdict.UNKNOWN)
+    assert "served no write for 3.5 s" in unproven.reason
+    assert "going for 3 s more" in unproven.advice[0]
     assert result.effects
     assert result.is_reported
 
 
-def test_a_longer_fault_decides_the_stall_of_rival_primaries(run: RunExperiment) -> None:
+def test_a_longer_fault_decides_the_outage_of_rival_primaries(run: RunExperiment) -> None:
     result = run(rival_primaries(deadlines=3.5))
 
     assert result.verdict is Verdict.OUTAGE, str(result)
@@ -185,7 +185,7 @@ def test_an_old_refusal_does_not_turn_an_election_into_an_outage(run: RunExperim
 def test_refused_reads_of_other_shards_do_not_prolong_an_earlier_election(run: RunExperiment) -> None:
     design = Design(Shape.SHARDED, fields=frozenset({"leader"}), election_s=0.3)
     steps = Step(FaultKind.DELAY, "n2", 2.0), Step(FaultKind.ISOLATE, "n1", 0.5, heals=False)
-    noise = Noise(client_timeout_s=8, clients=0, requests_per_deadline=5, timeout_scale=0.2, machine_stalls=True)
+    noise = Noise(client_timeout_s=8, clients=0, requests_per_deadline=5, timeout_scale=0.2, machine_freezes=True)
 
     result = run(Experiment(design, steps, noise))
 

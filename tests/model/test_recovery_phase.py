@@ -10,7 +10,7 @@ from bench.api import Cluster, DamagedFile, Verdict
 from bench.cluster.recovery.attempt import RecoveryAttempt, new_recovery
 from bench.cluster.recovery.phase import RecoveryPhase
 from bench.core.operations import Access
-from bench.core.timeline import BareMajority, FileDamaged, Logged, Probed, RecoveryFinished, StallOutcome, Started
+from bench.core.timeline import BareMajority, FileDamaged, Logged, Probed, RecoveryFinished, RecoveryOutcome, Started
 from bench.report.terminal import explain
 from bench.runs.runner import Run
 from bench.workloads import WORKLOADS
@@ -43,10 +43,13 @@ def restarts(run: Run) -> list[Started]:
 
 @pytest.mark.parametrize(
     ("unsupported", "outcome", "restarted"),
-    [("[]", StallOutcome.SERVED_AFTER_RESTART, ["n3"]), ('["restart"]', StallOutcome.GAVE_UP_WITHOUT_RESTART, [])],
+    [
+        ("[]", RecoveryOutcome.SERVED_AFTER_RESTART, ["n3"]),
+        ('["restart"]', RecoveryOutcome.GAVE_UP_WITHOUT_RESTART, []),
+    ],
 )
 def test_only_the_node_that_announced_an_outage_is_restarted_and_only_if_it_can_be(
-    unsupported: str, outcome: StallOutcome, restarted: list[str], tmp_path: Path
+    unsupported: str, outcome: RecoveryOutcome, restarted: list[str], tmp_path: Path
 ) -> None:
     def scenario(cluster: Cluster) -> None:
         turn_on(cluster, "n3", "wedged")
@@ -67,17 +70,17 @@ def test_nobody_waits_for_a_majority_that_stays_down(keys: str, reason: str, tmp
 
     finished = recovery_of(run_register(tmp_path, scenario, keys=KEYS + keys))
 
-    assert finished.stall
-    assert reason in finished.stall.reason
-    assert finished.stall.at_s - finished.since_s < 0.5
+    assert finished.failure
+    assert reason in finished.failure.reason
+    assert finished.failure.at_s - finished.since_s < 0.5
 
 
 # A damaged node
 
 
-@pytest.mark.parametrize(("mode", "outcome"), [("", None), ("usurps", StallOutcome.SERVED_WITHOUT_DAMAGED_NODES)])
+@pytest.mark.parametrize(("mode", "outcome"), [("", None), ("usurps", RecoveryOutcome.SERVED_WITHOUT_DAMAGED_NODES)])
 def test_a_damaged_node_starts_after_the_others_have_committed_and_is_stopped_if_it_disturbs(
-    mode: str, outcome: StallOutcome | None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    mode: str, outcome: RecoveryOutcome | None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def scenario(cluster: Cluster) -> None:
         monkeypatch.setattr(cluster.backend.disks, "damage", lambda *_: 1)  # The model has no files.
@@ -200,4 +203,4 @@ def test_no_restart_follows_a_loss_of_data(tmp_path: Path) -> None:
         turn_on(cluster, "n3", "forgets")
         cluster.restart("n3")
 
-    assert recovery_of(run_queue(scenario, tmp_path)).outcome is StallOutcome.DATA_IS_LOST
+    assert recovery_of(run_queue(scenario, tmp_path)).outcome is RecoveryOutcome.DATA_IS_LOST

@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from bench.cluster.cluster import Cluster
-from bench.cluster.recovery.attempt import RecoveryAttempt, StallError, new_recovery
+from bench.cluster.recovery.attempt import RecoveryAttempt, RecoveryError, new_recovery
 from bench.commands.main import cli
 from bench.core.case import Settings
 from bench.core.operations import Request, Response
@@ -159,11 +159,11 @@ def test_a_node_that_returns_just_after_the_longer_wait_needs_no_restart(
     assert_outage(run_register(tmp_path, scenario, keys=SHORT_TIMEOUTS), "late", "served only after")
 
 
-def test_a_stall_is_an_outage_although_the_time_limit_ends_the_longer_wait(
+def test_a_failed_recovery_is_an_outage_although_the_time_limit_ends_the_longer_wait(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def scenario(cluster: Cluster) -> None:
-        def pass_time_until_stalled(until_s: float) -> None:
+        def pass_time_until_stuck(until_s: float) -> None:
             if "waited longer" in str([*select(cluster.timeline, Remark)]):
                 monkeypatch.setattr(cluster.backend, "pass_time", pass_time)
                 raise TimeLimitError(1)
@@ -171,7 +171,7 @@ def test_a_stall_is_an_outage_although_the_time_limit_ends_the_longer_wait(
 
         turn_on(cluster, "n3", "refuses")
         pass_time = cluster.backend.pass_time
-        monkeypatch.setattr(cluster.backend, "pass_time", pass_time_until_stalled)
+        monkeypatch.setattr(cluster.backend, "pass_time", pass_time_until_stuck)
 
     assert_outage(run_register(tmp_path, scenario, keys=SHORT_TIMEOUTS), "late", "cut short")
 
@@ -274,7 +274,7 @@ def test_the_history_shows_an_outage_while_a_minority_is_down(
 
 
 @pytest.mark.parametrize(
-    ("modes", "earlier_reads", "stall"),
+    ("modes", "earlier_reads", "failure"),
     [
         pytest.param({"n3": "unreadable"}, 1, "^n3 did not serve[^;]*$", id="one member is stuck"),
         pytest.param({"n2": "unreadable", "n3": "unreadable"}, 0, "^n2 and n3 did not serve", id="both are stuck"),
@@ -282,7 +282,7 @@ def test_the_history_shows_an_outage_while_a_minority_is_down(
     ],
 )
 def test_every_member_must_serve_or_redirect(
-    modes: dict[str, str], earlier_reads: int, stall: str, tmp_path: Path
+    modes: dict[str, str], earlier_reads: int, failure: str, tmp_path: Path
 ) -> None:
     def scenario(cluster: Cluster) -> None:
         for node in cluster.nodes * earlier_reads:
@@ -290,7 +290,7 @@ def test_every_member_must_serve_or_redirect(
         for node, mode in modes.items():
             turn_on(cluster, node, mode)
         keys = WORKLOADS["keys"]
-        with pytest.raises(StallError, match=stall):
+        with pytest.raises(RecoveryError, match=failure):
             RecoveryAttempt(cluster.backend, keys, new_recovery(cluster.backend, keys), timeout_s=1).run()
         for node, mode in modes.items():
             turn_off(cluster, node, mode)

@@ -4,7 +4,7 @@ import pytest
 
 from bench.api import Delay, Evidence, Settings, WaitTimeoutError
 from bench.backends.simulated.backend import SimulatedCluster
-from bench.checkers import liveness, majorities, notes, stalls
+from bench.checkers import liveness, majorities, notes, unproven_outages
 from bench.control.command_log import record_last_state
 from bench.core.analysis import backoff
 from bench.core.case import UP_DEADLINE_S
@@ -29,8 +29,8 @@ FIGURES = [
     ("reference/results", "`high-latency` turns the 10 s into {} s", DEFAULT.with_profile("high-latency").deadline_s),
     ("reference/results", "`tight` into {} s", DEFAULT.with_profile("tight").deadline_s),
     ("reference/results", "a short write in the last {} s", notes.RECENT_WINDOW_S),
-    ("reference/results", "allows {} s for a failover", stalls.failover_s(DEFAULT, 1)),
-    ("reference/results", "and {} s more if the nodes report", stalls.SPLIT_VOTE_S),
+    ("reference/results", "allows {} s for a failover", unproven_outages.failover_s(DEFAULT, 1)),
+    ("reference/results", "and {} s more if the nodes report", unproven_outages.SPLIT_VOTE_S),
     ("reference/partitions", "the length of the cut, up to {} s", backoff.MAX_BACKOFF_S),
     ("reference/partitions", "the nodes get {} s", backoff.ABANDON_S),
     ("guides/pytest", "A test fails after {} minutes", LIMIT_S / 60),

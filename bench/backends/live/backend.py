@@ -49,7 +49,7 @@ from bench.core.operations import Join, Operation, Outcome, Request, Response
 from bench.core.status import DEFAULT_KEY, NodeStatus, members_of, to_record
 from bench.core.timeline import (
     BenchFailed,
-    BenchStalled,
+    BenchFroze,
     Bypassed,
     DumpReason,
     Exited,
@@ -66,7 +66,7 @@ from bench.core.timeline import (
 from bench.core.workload import ClientState, Rate
 from bench.systems import forkserver
 from bench.systems.protocol import Connection, NodePlan
-from faults import stalls
+from faults import freezes
 from faults.background import background_thread
 from faults.host import host
 from faults.links import Address, Link
@@ -168,7 +168,7 @@ class LiveBackend(Backend):
         self._connections = Connections(self._connect)
         forkserver.preload(node=not self.state.spec.is_third_party)  # Before any other process starts.
         with _process_settings(), closing(self.state.log), closing(ports), contextlib.ExitStack() as exits:
-            exits.enter_context(stalls.watched())
+            exits.enter_context(freezes.watched())
             files.log.touch()
             has_relays = self._is_interactive and self.supports("workload")
             plans, routes = lay_out(self.nodes, system.definition, ports, files, has_relays=has_relays)
@@ -284,7 +284,7 @@ class LiveBackend(Backend):
     # Callbacks of the parts
 
     def _maintain(self) -> Iterator[str]:
-        self.state.record_stalls()
+        self.state.record_freezes()
         for program in (*self._nodes.values(), *self.processes.applications.values()):
             program.maintain()
         self.processes.adopt_signals()
@@ -328,7 +328,7 @@ class LiveBackend(Backend):
                 self.links.scan_in_background()
             case Exited():
                 self.state.log.add_warning(f"{record.node} {record.phrase}; last output: {last_lines(record.printed)}")
-            case Bypassed() | BenchStalled():
+            case Bypassed() | BenchFroze():
                 self.state.log.add_warning(f"the bench {record.phrase}")
             case NoPacketDrops():
                 self._warn(record.effect)
@@ -379,7 +379,7 @@ class LiveBackend(Backend):
     # Time
 
     def deadline_s(self, timeout_s: float) -> float:
-        backoff_s = max(0.0, self._backoff_until_s - self.now_s)  # TCP's timers run on during a stall.
+        backoff_s = max(0.0, self._backoff_until_s - self.now_s)  # TCP's timers run on during a freeze.
         return max(self.clock.awake_s + backoff_s, self._starting_until_s) + timeout_s
 
     @contextlib.contextmanager
@@ -460,7 +460,7 @@ class LiveBackend(Backend):
             if incarnation := node.incarnation:
                 incarnation.printed()  # Flushes the startup log, so that it is recorded before any fault.
         began_s = next((start.at_s for start in select(self.timeline, Started)), self.now_s)
-        self.state.record_stalls()
+        self.state.record_freezes()
         self._record_ready(awake_between(self.timeline, began_s, self.now_s))
         self.state.lifecycle = Lifecycle.READY
         find_shards(self)

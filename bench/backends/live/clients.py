@@ -9,7 +9,7 @@ from bench.cluster.backend.protocol import ClientGroup
 from bench.core.errors import ClusterStoppedError, NoSuchNodeError
 from bench.core.operations import Operation, Request
 from bench.core.workload import ClientState, Rate
-from faults import stalls
+from faults import freezes
 
 SendRequest = Callable[[int, str, Request], Operation]
 
@@ -61,9 +61,9 @@ class LiveClientGroup(ClientGroup):
             thread.start()
 
     def join(self, timeout_s: float) -> None:
-        deadline_s = stalls.awake_s() + timeout_s
+        deadline_s = freezes.awake_s() + timeout_s
         for thread in self._threads:
-            thread.join(max(0.0, deadline_s - stalls.awake_s()))
+            thread.join(max(0.0, deadline_s - freezes.awake_s()))
 
     def _run(self, client: ClientState, at_once: bool) -> None:
         try:
@@ -82,9 +82,9 @@ class LiveClientGroup(ClientGroup):
         # `at_once` guarantees one request, because admin clients are often stopped right after they start.
         while client.next_request is not None and (at_once or not self._stopping.is_set()):
             at_once = False
-            sent_s = stalls.awake_s()
+            sent_s = freezes.awake_s()
             is_served = self._send(client, client.next_request)
-            now_s = stalls.awake_s()
+            now_s = freezes.awake_s()
             latency_s = now_s - sent_s
             pause_s = self._rate.wait_s(latency_s, self._random())
             if is_served:
@@ -114,7 +114,7 @@ def stop_all(client_groups: Sequence[ClientGroup]) -> None:
     """Stop the clients that a scenario left running. The nodes are down by now, so pending requests fail quickly."""
     for group in client_groups:
         group.stop()
-    until_s = stalls.awake_s() + SHUTDOWN_S
+    until_s = freezes.awake_s() + SHUTDOWN_S
     for group in client_groups:
         assert isinstance(group, LiveClientGroup)
-        group.join(until_s - stalls.awake_s())
+        group.join(until_s - freezes.awake_s())

@@ -18,7 +18,7 @@ from bench.backends.live.state import LiveState
 from bench.backends.live.toxiproxy_api import ToxiproxyApi
 from bench.core.timeline import BenchFailed, Bypassed, HalfClosed, LinksUsed, NoPacketDrops, RoundsPlanned, select
 from bench.systems.protocol import NodePlan
-from faults import stalls
+from faults import freezes
 from faults.active import ActiveFaults
 from faults.host import host
 from faults.kinds.mechanisms import UNCOUNTED, Hits, Links
@@ -38,7 +38,7 @@ ACTIVITY_INTERVAL_S = 0.25
 IDLE_ACTIVITY_INTERVAL_S = 1.0
 """The interval between traffic samples once no fault has changed for `IDLE_AFTER_S`. `up` may run all day."""
 IDLE_AFTER_S = 60.0
-SUSPENSION_POLL_S = stalls.MIN_STALL_S / 4
+SUSPENSION_POLL_S = freezes.MIN_FREEZE_S / 4
 """The interval between checks for a suspended Toxiproxy, while all servers are running."""
 
 
@@ -69,7 +69,7 @@ class LiveLinks(Links):
         self._half_closed: set[Link] = set()
         self._to_applications: list[Bypass] = []
         """The connections that an application has accepted. They matter only once their link has a fault."""
-        self._forwarded_s = stalls.awake_s()
+        self._forwarded_s = freezes.awake_s()
         """The last time at which no Toxiproxy was suspended."""
         self._activity_noted_s = 0.0
         self._changed_s = 0.0
@@ -178,11 +178,11 @@ class LiveLinks(Links):
             problem = f"connections {link} kept an old delay or limit, because a receiver has stopped reading"
             yield f"{problem}; change the fault while the receiver reads, or reset the link first"
         servers = self.proxies.servers
-        awake_s = stalls.awake_s()
+        awake_s = freezes.awake_s()
         is_due = awake_s >= self._forwarded_s + SUSPENSION_POLL_S
         if is_due and not any(server.is_suspended() for server in servers):
             self._forwarded_s = awake_s
-        elif awake_s > self._forwarded_s + stalls.MIN_STALL_S:  # After a stall, the bench may continue first.
+        elif awake_s > self._forwarded_s + freezes.MIN_FREEZE_S:  # After a freeze, the bench may continue first.
             yield "links forwarded nothing: a signal suspended Toxiproxy; run this again"
         if next(iter(servers)).ran_out_of_files():  # All servers share one log.
             yield "Toxiproxy ran out of file descriptors, and links are dead; raise the limit with ulimit -n"

@@ -11,9 +11,9 @@ from bench.backends.live.ports import Ports
 from bench.cluster.backend.state import ClusterState, Lifecycle, Recorder
 from bench.core.case import Plan
 from bench.core.evidence import Evidence
-from bench.core.timeline import BenchStalled
+from bench.core.timeline import BenchFroze
 from bench.systems.spec import SystemSpec
-from faults import stalls
+from faults import freezes
 from faults.unpatched import time
 
 DISCARD_INTERVAL_S = 5.0
@@ -64,25 +64,25 @@ class LiveState(ClusterState):
         self.retention_s: float | None = None
         """How long evidence stays in memory. Tests and the recovery phase read it there, so they need it unlimited."""
         self._discarded_s = 0.0
-        self._stalls_noted = len(stalls.periods())
-        self._stalls_lock = threading.Lock()
+        self._freezes_noted = len(freezes.periods())
+        self._freezes_lock = threading.Lock()
 
     def read_clock(self) -> tuple[float, float]:
         """Return the seconds since the run began, and the total seconds that the bench was frozen, as by a suspend."""
-        monotonic_s, stalled_s = stalls.CLOCK.read()
-        return monotonic_s - self.recording.zero_s, stalled_s
+        monotonic_s, frozen_s = freezes.CLOCK.read()
+        return monotonic_s - self.recording.zero_s, frozen_s
 
     def evidence(self) -> Evidence:
         if self.lifecycle.is_open:
-            self.record_stalls()  # The caller may have woken up before the watchdog.
+            self.record_freezes()  # The caller may have woken up before the watchdog.
         return super().evidence()
 
-    def record_stalls(self) -> None:
+    def record_freezes(self) -> None:
         zero_s = self.recording.zero_s
-        with self._stalls_lock:
-            for stall in stalls.periods()[self._stalls_noted :]:
-                self._stalls_noted += 1
-                self.timeline.record(BenchStalled(stall.until_s - zero_s, stall.since_s - zero_s, stall.lasted_s))
+        with self._freezes_lock:
+            for freeze in freezes.periods()[self._freezes_noted :]:
+                self._freezes_noted += 1
+                self.timeline.record(BenchFroze(freeze.until_s - zero_s, freeze.since_s - zero_s, freeze.lasted_s))
 
     def discard_old_evidence(self) -> None:
         """Drop operations and timeline records older than `retention_s` from memory only. Call this periodically."""

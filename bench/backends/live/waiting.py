@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from bench.core.errors import WaitTimeoutError
-from faults import stalls
+from faults import freezes
 from faults.unpatched import time
 
 T = TypeVar("T")
@@ -24,15 +24,15 @@ def wait_until(
 
     Raises WaitTimeoutError. For its message, `what` describes the condition and `describe` returns the current state.
     """
-    polled_s = stalls.awake_s()
+    polled_s = freezes.awake_s()
     deadline_s = polled_s + timeout_s
     pause_s = FIRST_PAUSE_S
     while not (result := condition()):
-        if stalls.awake_s() > deadline_s:
+        if freezes.awake_s() > deadline_s:
             last_status = describe() if describe is not None else ""
             raise WaitTimeoutError(f"timed out after {timeout_s:g} s waiting until: {what}", last_status)
-        slow_pause_s = min(SLOW_POLL_FACTOR * (stalls.awake_s() - polled_s), MAX_SLOW_PAUSE_S)
+        slow_pause_s = min(SLOW_POLL_FACTOR * (freezes.awake_s() - polled_s), MAX_SLOW_PAUSE_S)
         time.sleep(max(pause_s, slow_pause_s))
-        polled_s = stalls.awake_s()
+        polled_s = freezes.awake_s()
         pause_s = min(2 * pause_s, MAX_PAUSE_S)
     return result

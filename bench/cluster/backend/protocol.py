@@ -133,9 +133,9 @@ class Watch:
 
 
 class DeadlineClock:
-    """A clock that stands still while the host machine stalls, so that a stall makes no deadline expire.
+    """A clock that stands still while the host machine freezes, so that a freeze makes no deadline expire.
 
-    The argument `read` returns the backend's `now_s`, and the total seconds of stalls so far.
+    The argument `read` returns the backend's `now_s`, and the total seconds of freezes so far.
     """
 
     def __init__(self, read: Callable[[], tuple[float, float]]) -> None:
@@ -143,15 +143,15 @@ class DeadlineClock:
 
     @property
     def awake_s(self) -> float:
-        """A time that runs like `Backend.now_s`, but stands still while the machine stalls."""
-        now_s, stalled_s = self._read()
-        return now_s - stalled_s
+        """A time that runs like `Backend.now_s`, but stands still while the machine freezes."""
+        now_s, frozen_s = self._read()
+        return now_s - frozen_s
 
     @property
-    def stalled_s(self) -> float:
-        """The total seconds for which the machine has stalled, as during a suspend."""
-        _, stalled_s = self._read()
-        return stalled_s
+    def frozen_s(self) -> float:
+        """The total seconds for which the machine has frozen, as during a suspend."""
+        _, frozen_s = self._read()
+        return frozen_s
 
 
 class Stacks:
@@ -213,11 +213,11 @@ class Backend(Mechanisms, abc.ABC):
     kept_entries = 0
     """The number of log entries that a node retains before its snapshot, if the system config states it."""
     diagnoses = False
-    """Whether a recovery phase that stalls waits longer and restarts all nodes, to find out what ends the outage."""
+    """Whether a recovery phase that fails waits longer and restarts all nodes, to find out what ends the outage."""
     stacks = Stacks()
 
     def __init__(self, state: ClusterState, clock: DeadlineClock | None = None) -> None:
-        """Set up all but the processes, disks and links. Without `clock`, deadlines run on while the host stalls."""
+        """Set up all but the processes, disks and links. Without `clock`, deadlines run on while the host freezes."""
         self.state = state
         self.plan = state.plan
         self.nodes = state.plan.nodes

@@ -30,7 +30,7 @@ from bench.core.analysis import views
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Join, Operation, Request
 from bench.core.status import UNKNOWN_ROLE, divergence, lagging, leader_among
-from bench.core.timeline import BareMajority, RecoveryBegan, Stall, StartSuppressed, select
+from bench.core.timeline import BareMajority, RecoveryBegan, RecoveryFailure, StartSuppressed, select
 from bench.core.workload import NextRead, OpGenerator, Rate, Workload, until_done
 from faults.nodes import NodeState
 from faults.phrases import listed
@@ -45,12 +45,12 @@ OPTIONAL_CAPABILITIES = ("leader", "members", "one_leader", "identical_nodes", "
 """The capabilities on which the recovery checks depend."""
 
 
-class StallError(WaitTimeoutError):
+class RecoveryError(WaitTimeoutError):
     """A healed cluster made no progress before its deadline."""
 
-    def __init__(self, stall: Stall) -> None:
-        super().__init__(stall.reason)
-        self.stall = stall
+    def __init__(self, failure: RecoveryFailure) -> None:
+        super().__init__(failure.reason)
+        self.failure = failure
 
 
 def new_recovery(backend: Backend, workload: Workload, *, precedes_restart: bool = False) -> RecoveryBegan:
@@ -98,7 +98,7 @@ class RecoveryAttempt:
         return Probes(self._backend, None if "workload" in self._began.lacks else self._workload)
 
     def run(self) -> float:
-        """Write and read until all recovery checks pass, and return the time then. Raises StallError if stuck."""
+        """Write and read until all recovery checks pass, and return the time then. Raises RecoveryError if stuck."""
         backend = self._backend
         has_checked_state = False
         earlier_progress = 0
@@ -123,7 +123,7 @@ class RecoveryAttempt:
                 self._idle_probes.postpone()
                 self._deadline_s = max(self._deadline_s, backend.deadline_s(self._timeout_s))
             elif backend.clock.awake_s >= self._deadline_s:
-                raise self._stall_at([row for row in rows if row.state is CheckState.REFUSED] or rows)
+                raise self._error_at([row for row in rows if row.state is CheckState.REFUSED] or rows)
             else:
                 backend.pass_time(backend.now_s + RETRY_RATE.pause_s)
             self._send_for(rows, checklist)
@@ -159,7 +159,7 @@ class RecoveryAttempt:
         elif readers:
             self._read_everywhere(readers, checklist)
         elif down := self._down():
-            raise self._stall(f"{listed(down)} exited again after a restart", down)
+            raise self._error(f"{listed(down)} exited again after a restart", down)
         elif writers:
             self._write_on_bare_majority(writers, checklist)
         elif self._idle_probes.are_due:
@@ -168,52 +168,52 @@ class RecoveryAttempt:
     def _probe_while_pending(self, rows: Sequence[ChecklistRow]) -> None:
         """Keep the cluster busy with writes until a pending check in `rows` changes, as when a member rejoins.
 
-        Raises StallError at the deadline, which these writes do not extend.
+        Raises RecoveryError at the deadline, which these writes do not extend.
         """
         backend = self._backend
         probes = self._idle_probes
         while set(rows) <= set(self._checklist().service_rows):
             if backend.clock.awake_s >= self._deadline_s:
-                raise self._stall_at(rows)
+                raise self._error_at(rows)
             if probes.are_due:
                 probes.send(running_statuses(backend))
             backend.pass_time(backend.now_s + RETRY_RATE.pause_s)
             backend.poll_statuses(at_once=True)
         probes.finish()
 
-    # Stalls
+    # Failures
 
     def _down(self) -> list[str]:
         """Return the members that are down, although this attempt has started them."""
         down = self._processes.reap()
         return [node for node in down if node in self._started and node in self._backend.membership().members]
 
-    def _stall_at(self, rows: Sequence[ChecklistRow]) -> StallError:
+    def _error_at(self, rows: Sequence[ChecklistRow]) -> RecoveryError:
         is_about_views = rows[0].check in (RecoveryCheck.RUNNING, *VIEW_CHECKS) and not self._down()
-        if is_about_views and (stall := self._stall_of_views()):
-            return stall
+        if is_about_views and (error := self._error_of_views()):
+            return error
         if is_about_views and rows[0].check in VIEW_CHECKS and rows[0].state is CheckState.REFUSED:
-            return StallError(Stall(self._backend.now_s, summarize(rows), is_about_views=True))
+            return RecoveryError(RecoveryFailure(self._backend.now_s, summarize(rows), is_about_views=True))
         nodes = [row.subject for row in rows if row.detail == rows[0].detail and row.subject != CLUSTER]
-        return self._stall(summarize(rows), nodes)
+        return self._error(summarize(rows), nodes)
 
-    def _stall_of_views(self) -> StallError | None:
+    def _error_of_views(self) -> RecoveryError | None:
         backend = self._backend
         found = differing_views(backend)
         if not found:
             return None
         nodes = tuple(dict.fromkeys(node for disagreement in found for node in disagreement.nodes))
         details = views.describe_disagreements(backend.timeline, backend.membership())
-        return StallError(Stall(backend.now_s, views.summary(found), nodes, details, is_about_views=True))
+        return RecoveryError(RecoveryFailure(backend.now_s, views.summary(found), nodes, details, is_about_views=True))
 
-    def _stall(self, reason: str, nodes: Sequence[str] = ()) -> StallError:
-        """Return a StallError that lists each node's status, the affected `nodes` first in case of truncation."""
+    def _error(self, reason: str, nodes: Sequence[str] = ()) -> RecoveryError:
+        """Return a RecoveryError that lists each node's status, the affected `nodes` first in case of truncation."""
         self._backend.poll_statuses(at_once=True)
         statuses = self._backend.statuses().items()
         known = {node: status for node, status in statuses if status is None or status.role != UNKNOWN_ROLE}
         order = dict.fromkeys([*nodes, *known])
         details = tuple(f"{node}: {known[node] or 'no response'}" for node in order if node in known)
-        return StallError(Stall(self._backend.now_s, reason, tuple(nodes), details))
+        return RecoveryError(RecoveryFailure(self._backend.now_s, reason, tuple(nodes), details))
 
     # Convergence
 
@@ -233,7 +233,7 @@ class RecoveryAttempt:
                     break
                 self._check_enough_members_run()
                 if backend.clock.awake_s >= self._deadline_s:
-                    raise self._convergence_stall()
+                    raise self._error_of_convergence()
                 for node in self._misaddressed_members():
                     # Repeat periodically: a delayed earlier request may undo this one.
                     if backend.now_s - corrected_s.get(node, -math.inf) >= REJOIN_INTERVAL_S:
@@ -259,27 +259,27 @@ class RecoveryAttempt:
         return bool(members)
 
     def _check_enough_members_run(self) -> None:
-        """Raise StallError if too many nodes stay down for a wait to help."""
+        """Raise RecoveryError if too many nodes stay down for a wait to help."""
         last = {record.node: record for record in select(self._backend.timeline, StartSuppressed)}
         if last:  # This runs at every poll, and a membership takes several passes over the timeline.
             membership = self._backend.membership()
             if membership.lacks_majority():
                 reasons = "; ".join(f"{node} {last[node].phrase}" for node in membership.held_back)
-                raise self._stall(f"too few nodes remain to test the recovery: {reasons}", membership.held_back)
+                raise self._error(f"too few nodes remain to test the recovery: {reasons}", membership.held_back)
         down = self._down()
         if 2 * len(down) >= len(self._backend.nodes):
-            raise self._stall(f"{listed(down)} exited again after a restart", down)
+            raise self._error(f"{listed(down)} exited again after a restart", down)
 
-    def _convergence_stall(self) -> StallError:
+    def _error_of_convergence(self) -> RecoveryError:
         backend = self._backend
         statuses = running_statuses(backend)
         if silent := [node for node in backend.membership().members if node in statuses and not statuses[node]]:
-            return self._stall(f"{listed(silent)} did not respond", silent)
-        if "workload" in self._began.lacks and (stall := self._stall_of_views()):
-            return stall
+            return self._error(f"{listed(silent)} did not respond", silent)
+        if "workload" in self._began.lacks and (error := self._error_of_views()):
+            return error
         leader = leader_among(statuses.values())
         affected = sorted(lagging(statuses), key=lambda node: statuses[node] is leader)
-        return self._stall(divergence(statuses.values()), affected)
+        return self._error(divergence(statuses.values()), affected)
 
     def _misaddressed_members(self) -> list[str]:
         backend = self._backend
@@ -329,7 +329,7 @@ class RecoveryAttempt:
         if not is_acknowledged:
             refused = [row for row in self._checklist().service_rows if row.state is CheckState.REFUSED]
             if refused:
-                raise self._stall_at(refused)
+                raise self._error_at(refused)
         self._deadline_s = backend.deadline_s(self._timeout_s)
 
     def _fastest_server(self, checklist: RecoveryChecklist) -> str:
@@ -358,12 +358,12 @@ class RecoveryAttempt:
         self._read(reads)
 
     def _compare_replicas(self, checklist: RecoveryChecklist) -> None:
-        """Read each member's own copy until it agrees with the cluster, or is wrong. Raises StallError if stuck."""
+        """Read each member's own copy until it agrees with the cluster, or is wrong. Raises RecoveryError if stuck."""
         if not checklist.replicas or self._began.is_short:
             return
         comparison = ReplicaComparison(self._backend, checklist, self._read_keys, self._write, self._timeout_s)
         for node, problem in comparison.run().items():
-            raise StallError(msgspec.structs.replace(self._stall(problem, [node]).stall, is_about_copy=True))
+            raise RecoveryError(msgspec.structs.replace(self._error(problem, [node]).failure, is_about_copy=True))
         self._deadline_s = max(self._deadline_s, self._backend.deadline_s(self._timeout_s))
 
     def _consume(self, subjects: Sequence[str], checklist: RecoveryChecklist) -> None:

@@ -120,7 +120,7 @@ class RecoveryChecklist:
         self._starts = {start.node: start for start in evidence.records(timeline.Started)}
         self._down = {period.target for period in down_periods(evidence) if math.isinf(period.until_s)}
         self._unread: dict[tuple[str, ...], Sequence[Request]] = {}
-        self._stalls = list(evidence.records(timeline.BenchStalled))
+        self._freezes = list(evidence.records(timeline.BenchFroze))
         self.membership = Membership.of(evidence)
         self.since_s = max(began.at_s, healed_s(evidence))
         recent = [op for op in _recovery_operations(began, evidence) if op.invoked_s >= self.since_s]
@@ -267,7 +267,7 @@ class RecoveryChecklist:
                     result = CheckState.REFUSED, f"kept no leader for {needed_s:g} s"
                     agreed = None
                 agreed = agreed or polled
-                if awake_between(self._stalls, agreed.at_s, polled.at_s) >= needed_s:
+                if awake_between(self._freezes, agreed.at_s, polled.at_s) >= needed_s:
                     return CheckState.MET, f"as reported by {listed(reporting)} at {polled.at_s:.4f}"
         return result
 
@@ -611,11 +611,11 @@ def recovery_checks_pass(evidence: Evidence) -> list[CheckResult]:
         result = CheckResult(CHECK, Verdict.ERROR, mistakes[0])
     elif reason := _why_undecidable(ended):
         result = CheckResult(CHECK, Verdict.UNKNOWN, reason)
-    elif ended.stall and (refused or inconclusive):
+    elif ended.failure and (refused or inconclusive):
         if service_recovers(evidence).verdict is Verdict.OUTAGE:  # That result has the row, and the outage's length.
             return list(_skipped(skipped, began))
-        # The stall is waived or unproven, but a run that ends with unchecked members has not earned VALID.
-        reason = f"{summarize(refused or inconclusive)}; this stall may be by design, but some members were not checked"
+        # The failure is waived or unproven, but a run that ends with unchecked members has not earned VALID.
+        reason = f"{summarize(refused or inconclusive)}; this may be by design, but some members were not checked"
         result = CheckResult(CHECK, Verdict.ERROR, reason)
     elif refused:
         result = CheckResult(CHECK, Verdict.OUTAGE, summarize(refused), ended.at_s, since_s=ended.since_s)
@@ -639,13 +639,13 @@ def _has_served(rows: Sequence[ChecklistRow]) -> bool:
 
 
 def _why_undecidable(ended: RecoveryFinished) -> str | None:
-    """Return why a stall of this recovery phase says nothing about the system, or None."""
-    if ended.stall is None:
+    """Return why a failure of this recovery phase says nothing about the system, or None."""
+    if ended.failure is None:
         return None
-    if ended.outcome is timeline.StallOutcome.NO_MAJORITY:  # The test has stopped nodes that cannot restart.
-        return f"{ended.stall.reason}; stop fewer nodes"
-    if ended.outcome is timeline.StallOutcome.CUT_SHORT:  # The cluster did not get its whole deadline.
-        return f"the recovery phase was cut short after a failure: {ended.stall.reason}"
+    if ended.outcome is timeline.RecoveryOutcome.NO_MAJORITY:  # The test has stopped nodes that cannot restart.
+        return f"{ended.failure.reason}; stop fewer nodes"
+    if ended.outcome is timeline.RecoveryOutcome.CUT_SHORT:  # The cluster did not get its whole deadline.
+        return f"the recovery phase was cut short after a failure: {ended.failure.reason}"
     return None
 
 

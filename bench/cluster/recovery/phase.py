@@ -13,7 +13,7 @@ from bench.checkers.majorities import majorities
 from bench.checkers.notes import has_expected_log_line
 from bench.cluster.backend.injector import Injector
 from bench.cluster.backend.protocol import Backend
-from bench.cluster.recovery.attempt import POLL_S, RecoveryAttempt, StallError, new_recovery
+from bench.cluster.recovery.attempt import POLL_S, RecoveryAttempt, RecoveryError, new_recovery
 from bench.cluster.recovery.checklist import RESTART_OF_ALL
 from bench.cluster.recovery.probes import new_writer, probe_targets
 from bench.core.errors import FailFastError
@@ -22,11 +22,11 @@ from bench.core.timeline import (
     DumpReason,
     FaultBegan,
     Probed,
+    RecoveryFailure,
     RecoveryFinished,
+    RecoveryOutcome,
     Remark,
     StacksDumped,
-    Stall,
-    StallOutcome,
     Started,
     Stopped,
     select,
@@ -56,7 +56,7 @@ class RecoveryPhase:
         self._injector = injector
         self._workload = workload or default_workload(backend)
         self._served_s: float | None = None
-        """The time at which the last attempt passed all recovery checks, or None if it stalled."""
+        """The time at which the last attempt passed all recovery checks, or None if it failed."""
 
     def is_done(self) -> bool:
         """Return whether a recovery phase has finished, and no fault, start, exit or request has followed."""
@@ -93,17 +93,17 @@ class RecoveryPhase:
             backend.deferred_start.finish()
             self._began = new_recovery(backend, self._workload, precedes_restart=precedes_restart)
             backend.timeline.record(self._began)
-            stall = self._run_checks()
+            failure = self._run_checks()
             try:
-                outcome = self._escalate(stall) if stall else None
+                outcome = self._escalate(failure) if failure else None
             except TimeLimitError:
                 # The time limit makes the run an ERROR. A damaged node may stay out.
                 if not (backend.membership().damaged or self._began.is_short):
-                    finished = RecoveryFinished(backend.now_s, self._began.at_s, stall, StallOutcome.TIME_LIMIT)
+                    finished = RecoveryFinished(backend.now_s, self._began.at_s, failure, RecoveryOutcome.TIME_LIMIT)
                     backend.timeline.record(finished)
                 raise
             ended_s = backend.now_s if self._served_s is None else self._served_s
-            backend.timeline.record(RecoveryFinished(ended_s, self._began.at_s, stall, outcome))
+            backend.timeline.record(RecoveryFinished(ended_s, self._began.at_s, failure, outcome))
         if self._served_s is not None and any(select(backend.timeline, StacksDumped)):
             backend.stacks.dump(DumpReason.HEALTH)  # For comparison. A short test takes none at its start.
         return self._served_s is not None
@@ -120,8 +120,8 @@ class RecoveryPhase:
         if has_committed:
             injector.heal(nodes, lambda _: True)
 
-    def _run_checks(self, factor: int = 1) -> Stall | None:
-        """Run the recovery checks. Return None if they pass, or a `Stall` after `factor` timeouts without progress."""
+    def _run_checks(self, factor: int = 1) -> RecoveryFailure | None:
+        """Run the recovery checks. Return None if they pass, or a failure after `factor` timeouts without progress."""
         backend = self._backend
         faults = (began.fault for began in select(backend.timeline, FaultBegan))
         delays_s = sum(fault.delay_s for fault in faults if isinstance(fault, LinkFault))
@@ -134,26 +134,26 @@ class RecoveryPhase:
         self._served_s = None
         try:
             self._served_s = self._last_attempt.run()
-        except StallError as error:
-            return error.stall
+        except RecoveryError as error:
+            return error.failure
         return None
 
-    def _retry_checks(self, factor: int = 1) -> Stall | None:
-        """Rerun the recovery checks, and return any stall. After one, read the data before a restart can repair it."""
-        stall = self._run_checks(factor)
-        if stall:
+    def _retry_checks(self, factor: int = 1) -> RecoveryFailure | None:
+        """Rerun the recovery checks, and return any failure. After one, read the data before a restart repairs it."""
+        failure = self._run_checks(factor)
+        if failure:
             self._last_attempt.read_best_effort()
-        return stall
+        return failure
 
-    def _escalate(self, stall: Stall) -> StallOutcome:
-        """Handle a stalled recovery: read the data back, maybe wait longer or restart nodes, and return the outcome."""
+    def _escalate(self, failure: RecoveryFailure) -> RecoveryOutcome:
+        """Handle a failed recovery: read the data back, maybe wait longer or restart nodes, and return the outcome."""
         backend = self._backend
         if backend.membership().lacks_majority():
             self._last_attempt.read_best_effort()
-            return StallOutcome.NO_MAJORITY
+            return RecoveryOutcome.NO_MAJORITY
         if self._began.is_short:
             self._last_attempt.read_best_effort()
-            return StallOutcome.CUT_SHORT
+            return RecoveryOutcome.CUT_SHORT
         backend.stacks.dump(DumpReason.OUTAGE)
         if damaged := sorted(filter(self._processes.is_running, backend.membership().damaged)):
             self._last_attempt.read_best_effort()
@@ -161,19 +161,19 @@ class RecoveryPhase:
             for node in damaged:
                 self._injector.begin(Kill(node))
             if not self._retry_checks():
-                return StallOutcome.SERVED_WITHOUT_DAMAGED_NODES
+                return RecoveryOutcome.SERVED_WITHOUT_DAMAGED_NODES
         if self._has_lost_data():  # That is not yet certain: the data may only be late.
             self._last_attempt.read_best_effort()
             return self._diagnose()
-        given_up = RecoveryFinished(backend.now_s, self._began.at_s, stall, StallOutcome.GAVE_UP_WITHOUT_RESTART)
+        given_up = RecoveryFinished(backend.now_s, self._began.at_s, failure, RecoveryOutcome.GAVE_UP_WITHOUT_RESTART)
         try:
-            backend.fail_fast.check(given_up)  # Before the reads, which may wait long for a stalled node.
+            backend.fail_fast.check(given_up)  # Before the reads, which may wait long for a stuck node.
         except FailFastError:
             backend.timeline.record(given_up)
             raise
         may_be_expected = any(entry.outage for entry in backend.expected) and not backend.fail_fast.has_failed
         self._last_attempt.read_best_effort()
-        return self._diagnose() if backend.diagnoses or may_be_expected else StallOutcome.GAVE_UP_WITHOUT_RESTART
+        return self._diagnose() if backend.diagnoses or may_be_expected else RecoveryOutcome.GAVE_UP_WITHOUT_RESTART
 
     def _has_lost_data(self) -> bool:
         """Return whether the workload's final checks, such as for lost messages, already report INVALID.
@@ -183,35 +183,35 @@ class RecoveryPhase:
         checks = () if self._workload.read else self._workload.final_checks
         return any(check(self._backend.evidence()).verdict is Verdict.INVALID for check in checks)
 
-    def _diagnose(self) -> StallOutcome:
-        """Try to end a stall by waiting longer, or by restarting nodes. Return which step helped, if any."""
+    def _diagnose(self) -> RecoveryOutcome:
+        """Wait longer or restart nodes, so that the cluster may recover. Return which step helped, if any."""
         backend = self._backend
         if waiting := self._nodes_awaiting_restart():
             backend.timeline.record(Remark(backend.now_s, f"restarted {listed(waiting)}, as `expected` requires"))
             self._processes.halt(waiting)
             self._processes.restart(waiting)
             if not self._retry_checks():
-                return StallOutcome.SERVED_AFTER_RESTART
+                return RecoveryOutcome.SERVED_AFTER_RESTART
         since_s = backend.now_s
-        backend.timeline.record(Remark(since_s, "waited longer, because the cluster had stalled"))
-        stall = self._retry_checks(SECOND_WAIT_FACTOR)
-        if not stall:
-            return StallOutcome.SERVED_AFTER_LONGER_WAIT
+        backend.timeline.record(Remark(since_s, "waited longer, because the cluster had not recovered"))
+        failure = self._retry_checks(SECOND_WAIT_FACTOR)
+        if not failure:
+            return RecoveryOutcome.SERVED_AFTER_LONGER_WAIT
         if self._has_lost_data():
-            return StallOutcome.DATA_IS_LOST
+            return RecoveryOutcome.DATA_IS_LOST
         served = [op for op in backend.history if op.ok and op.invoked_s >= since_s]
-        returned = {op.node for op in served} - {op.node for op in served if op.invoked_s < stall.at_s}
+        returned = {op.node for op in served} - {op.node for op in served if op.invoked_s < failure.at_s}
         if returned and not self._retry_checks():
-            return StallOutcome.SERVED_AFTER_LONGER_WAIT  # A node has returned during the last reads.
+            return RecoveryOutcome.SERVED_AFTER_LONGER_WAIT  # A node has returned during the last reads.
         if not all(map(backend.supports, RESTART_OF_ALL)):
-            return StallOutcome.GAVE_UP_WITHOUT_RESTART
+            return RecoveryOutcome.GAVE_UP_WITHOUT_RESTART
         backend.timeline.record(Remark(backend.now_s, "restarted all nodes, because waiting had not helped"))
         members = backend.membership().members
         nodes = [node for node in backend.nodes if self._processes.exists(node) or node in members]
         self._processes.halt(nodes)
         self._processes.restart(nodes)
-        stall = self._retry_checks()
-        return StallOutcome.RESTART_DID_NOT_HELP if stall else StallOutcome.SERVED_AFTER_RESTART
+        failure = self._retry_checks()
+        return RecoveryOutcome.RESTART_DID_NOT_HELP if failure else RecoveryOutcome.SERVED_AFTER_RESTART
 
     def _nodes_awaiting_restart(self) -> list[str]:
         """Return the nodes that have announced an outage which the system config declares to last until a restart.

@@ -107,7 +107,7 @@ class ServiceProbes:
             if operation.invoked_s >= self._began_s and operation.request.access in self._accesses:
                 self._track(operation)
         services = itertools.product(self._accesses, self._keys)
-        overdue = [service for service in services if self._stalled_s(*service)]
+        overdue = [service for service in services if self._unserved_s(*service)]
         if overdue and self._polls % POLLS_PER_PROBE == 0:
             self._probe(overdue)
         self._polls = self._polls + 1 if overdue else 0
@@ -118,29 +118,29 @@ class ServiceProbes:
         return self._polls > 0
 
     def wait_past_deadline(self) -> None:
-        """If requests are stalled when the test ends, wait until service resumes or the stall counts as an outage.
+        """If requests are unserved when the test ends, wait until service resumes or an outage is proven.
 
-        This applies to stalls that exceed the unscaled deadline. Otherwise the recovery phase would heal the faults
+        This applies to waits that exceed the unscaled deadline. Otherwise the recovery phase would heal the faults
         first, and a larger ``--timeout-scale`` would turn a failing test into a pass.
         """
         backend = self._backend
         while True:
             services = itertools.product(self._accesses, self._keys)
-            stalled_s = max(self._stalled_s(*service) for service in services)
-            is_undecided = backend.plan.settings.outage_after_s < stalled_s < PROOF_DEADLINES * self._deadline_s
+            unserved_s = max(self._unserved_s(*service) for service in services)
+            is_undecided = backend.plan.settings.outage_after_s < unserved_s < PROOF_DEADLINES * self._deadline_s
             if not (is_undecided and healthy_for_s(backend)):
                 return
             backend.pass_time(backend.now_s + self.poll_s)
 
-    def _stalled_s(self, access: Access, key: str) -> float:
+    def _unserved_s(self, access: Access, key: str) -> float:
         """Return for how long the test has been waiting for an `access` on `key`'s shard, or 0 if none is overdue."""
         now_s = self._backend.now_s
         if any(group.keeps_sending(access) for group in self._clients):
             since_s = self._served_s.setdefault((access, key), max(self._polled_s, self._began_s))
         else:
             since_s = self._requested_s(access, key)
-        stalled_s = now_s - min([since_s, *self._calls_since_s(access, key)])
-        return stalled_s if stalled_s >= self._overdue_after_s else 0.0
+        unserved_s = now_s - min([since_s, *self._calls_since_s(access, key)])
+        return unserved_s if unserved_s >= self._overdue_after_s else 0.0
 
     def _calls_since_s(self, access: Access, key: str) -> list[float]:
         """Return the start of each call that waits for a node of the majority, and has seen no success."""

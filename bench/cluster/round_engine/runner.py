@@ -57,7 +57,7 @@ class NeverServedError(UserError):
 
 
 class RoundRunner:
-    """The runner of rounds on one cluster. Creating it starts the load, and raises UserError if the writes stall."""
+    """The runner of rounds on one cluster. Creating it starts the load, and raises UserError if no writes succeed."""
 
     def __init__(self, cluster: Cluster, workload: Workload, size: LoadSize) -> None:
         self._backend = cluster.backend
@@ -152,7 +152,7 @@ class RoundRunner:
         """Check recovery, and again after a full restart unless INVALID. `why_skipped` says why rounds were omitted."""
         if self._verdict is Verdict.INVALID:
             self._record_stop(f"the run was already {self._verdict}", StopCause.INVALID)
-            # The reads tell a stale read from a lost write. A diverged cluster would stall every further step.
+            # The reads tell a stale read from a lost write. A diverged cluster would block every further step.
             self._recovery.run()
             return
         if why_skipped:

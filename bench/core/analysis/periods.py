@@ -1,4 +1,4 @@
-"""The periods of a run in which faults were active, nodes were down, and the bench stalled."""
+"""The periods of a run in which faults were active, nodes were down, and the bench froze."""
 
 import math
 from collections import defaultdict
@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from bench.core.evidence import Evidence
 from bench.core.timeline import (
-    BenchStalled,
+    BenchFroze,
     FaultBegan,
     FaultEnded,
     NodeRecord,
@@ -145,17 +145,17 @@ def _traced_stops(evidence: Evidence) -> Iterator[Stopped]:
 
 
 def after_awake(timeline: Iterable[Record], since_s: float, seconds: float) -> float:
-    """Return `since_s` plus `seconds`, postponed by the time for which the bench's process stalled in between."""
+    """Return `since_s` plus `seconds`, postponed by the time for which the bench's process froze in between."""
     due_s = since_s + seconds
-    for stall in select(timeline, BenchStalled):
-        if since_s < stall.at_s and stall.since_s < due_s:
-            due_s += stall.at_s - max(stall.since_s, since_s)
+    for freeze in select(timeline, BenchFroze):
+        if since_s < freeze.at_s and freeze.since_s < due_s:
+            due_s += freeze.at_s - max(freeze.since_s, since_s)
     return due_s
 
 
 def awake_between(timeline: Iterable[Record], since_s: float, until_s: float) -> float:
-    """Return the length of the interval in seconds, minus the time for which the bench's own process was stalled."""
-    overlaps_s = (min(stall.at_s, until_s) - max(stall.since_s, since_s) for stall in select(timeline, BenchStalled))
+    """Return the length of the interval in seconds, minus the time for which the bench's own process was frozen."""
+    overlaps_s = (min(freeze.at_s, until_s) - max(freeze.since_s, since_s) for freeze in select(timeline, BenchFroze))
     return until_s - since_s - sum(overlap_s for overlap_s in overlaps_s if overlap_s > 0)
 
 

@@ -1,4 +1,4 @@
-"""Time limits for arbitrary code. They do not count the time for which the machine stalls.
+"""Time limits for arbitrary code. They do not count the time for which the machine freezes.
 
 A user's test or round may block or loop forever. A watchdog thread sends the main thread a signal whose handler
 raises. That interrupts sleeps, waits for locks, sockets and processes, and any Python code.
@@ -16,7 +16,7 @@ from collections.abc import Callable, Collection, Iterator
 from signal import signal as set_handler  # A test may still have patched it when its teardown begins.
 from types import FrameType, TracebackType
 
-from faults import stalls
+from faults import freezes
 from faults.keep_on_failure import handled_errors
 from faults.unpatched import time
 
@@ -106,10 +106,10 @@ def unblocking_on(signums: Collection[int], unblock: Callable[[], None], give_up
         while (signum := os.read(reader, 1)[0]) != NO_SIGNAL:
             if signum not in signums:
                 continue
-            deadline_s = stalls.awake_s() + GRACE_S
+            deadline_s = freezes.awake_s() + GRACE_S
             while is_blocked():
                 unblock()
-                if stalls.awake_s() > deadline_s:
+                if freezes.awake_s() > deadline_s:
                     give_up()
 
     with contextlib.ExitStack() as exits:
@@ -147,7 +147,7 @@ def _main_traceback() -> TracebackType | None:
 class _TimedBlock:
     def __init__(self) -> None:
         self._began_s = time.monotonic()
-        self._began_awake_s = stalls.awake_s()
+        self._began_awake_s = freezes.awake_s()
         self._began_cpu_s = time.process_time()
         self.is_late = False
         self.is_signal_pending = False
@@ -158,7 +158,7 @@ class _TimedBlock:
     def spent_s(self) -> float:
         """Return the seconds used, excluding machine freezes. CPU time counts, as a held GIL looks like a freeze."""
         busy_s = min(time.process_time() - self._began_cpu_s, time.monotonic() - self._began_s)
-        return max(stalls.awake_s() - self._began_awake_s, busy_s)
+        return max(freezes.awake_s() - self._began_awake_s, busy_s)
 
 
 class _Interrupter:
@@ -212,6 +212,6 @@ class _Interrupter:
                 block.is_late = True
                 block.is_signal_pending = True
                 signal.pthread_kill(threading.main_thread().ident or 0, SIGNAL)
-                stalls.wait(self.ended, SIGNAL_INTERVAL_S)
+                freezes.wait(self.ended, SIGNAL_INTERVAL_S)
             else:
-                stalls.wait(self.ended, min(left_s, 2 * stalls.TICK_S))
+                freezes.wait(self.ended, min(left_s, 2 * freezes.TICK_S))

@@ -79,8 +79,8 @@ def candidate_steps(result: CheckResult, evidence: Evidence, case: Case) -> Iter
     for lead_s, start in loads.items():
         load = UserCommand(first_s - lead_s, first_s - lead_s, (start,))
         if signature(result).symptom in LOADS:
-            stalled_s = result.since_s or until_s
-            yield (*_timed_steps([load, *faults], stalled_s, evidence, case), steps.AwaitDeadline())
+            outage_s = result.since_s or until_s
+            yield (*_timed_steps([load, *faults], outage_s, evidence, case), steps.AwaitDeadline())
         else:
             yield _steps([load, *faults], until_s, evidence, case)
 

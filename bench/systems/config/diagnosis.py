@@ -16,7 +16,7 @@ import psutil
 from bench.systems.config.definition import Definition
 from bench.systems.config.node import ConfiguredNode
 from bench.systems.config.tls import HANDSHAKE_ERROR, Tls, TlsFileError, lacks_source_address
-from faults import stalls
+from faults import freezes
 from faults.host import host
 from faults.links import LOCALHOST, Address
 from faults.network.http_client import HttpClient
@@ -49,7 +49,7 @@ class Diagnosis:
         self._definition = definition
         self._nodes = nodes
         self._inconclusive_s = INCONCLUSIVE_S * wait_factor
-        self._checked_s = stalls.awake_s()
+        self._checked_s = freezes.awake_s()
         self._cpu_s = 0.0
         self._since_s: dict[tuple[str, str], float] = {}
         """The time at which each symptom appeared."""
@@ -60,13 +60,13 @@ class Diagnosis:
 
     def find_mistake(self) -> str:
         """Describe a wrong address or TLS setting that has persisted, or return "". Rate-limited, so cheap to poll."""
-        elapsed_s = stalls.awake_s() - self._checked_s
+        elapsed_s = freezes.awake_s() - self._checked_s
         if elapsed_s < INTERVAL_S:
             return ""
         previous_cpu_s = self._cpu_s
         self._cpu_s = sum(map(_cpu_s, self._running()))
         symptoms = list(self._symptoms(is_busy=self._cpu_s - previous_cpu_s > BUSY_SHARE * elapsed_s))
-        now_s = stalls.awake_s()
+        now_s = freezes.awake_s()
         self._checked_s = now_s
         self._since_s = {symptom.subject: self._since_s.get(symptom.subject, now_s) for symptom in symptoms}
         lasting = (symptom for symptom in symptoms if now_s - self._since_s[symptom.subject] >= symptom.must_last_s)

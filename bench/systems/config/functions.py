@@ -21,7 +21,7 @@ from bench.core.operations import Outcome, Request, Response
 from bench.core.text.phrases import without_middle
 from bench.systems.config.threads import in_thread
 from bench.workloads.custom import own_workload
-from faults import stalls
+from faults import freezes
 from faults.errors import UserCodeError, UserError
 from faults.links import Address
 
@@ -203,7 +203,7 @@ class FunctionConnection:
         """
         client = self._client
         try:
-            error = stalls.retry_after_stall(lambda: call.exception(self._timeout_s))
+            error = freezes.retry_after_freeze(lambda: call.exception(self._timeout_s))
         except TimeoutError:
             self.close()
             reason = f"{client.locate(function)}: {function} timed out after {self._timeout_s:g} s"

@@ -35,7 +35,7 @@ from bench.systems.stacks.threads import NoStacksError
 from bench.workloads import supported_workloads
 from bench.workloads.custom import OWN
 from bench.workloads.key_value.requests import Freshness, Get, Put
-from faults import stalls
+from faults import freezes
 from faults.errors import UserError, require_known
 from faults.host import host
 from faults.network.http_client import HttpClient
@@ -123,12 +123,12 @@ class ConfiguredSystem(System):
         if role is None:
             return
         is_first_start = node.name not in self._nodes
-        deadline_s = stalls.awake_s() + timeout_s
+        deadline_s = freezes.awake_s() + timeout_s
         for awaited in role.awaited_roles:
             while starting := self._starting_nodes(awaited, needs_all=is_first_start):
                 if is_first_start and (mistake := self.why_misconfigured()):
                     raise DidNotStartError(mistake)
-                if stalls.awake_s() < deadline_s:
+                if freezes.awake_s() < deadline_s:
                     time.sleep(POLL_S)
                 elif is_first_start:
                     why = self.why_misconfigured(has_timed_out=True) or starting[0].why_not_ready()
@@ -169,11 +169,11 @@ class ConfiguredSystem(System):
                     if not helper.alive
                 ]
 
-            deadline_s = stalls.awake_s() + HELPER_DEADLINE_S
+            deadline_s = freezes.awake_s() + HELPER_DEADLINE_S
             while closed := [name for name, address in node.helper_ports.items() if not host.is_listening(address)]:
                 if exited := exits():
                     raise UserError(exited[0])
-                if stalls.awake_s() > deadline_s:
+                if freezes.awake_s() > deadline_s:
                     raise UserError(f"{where}: nothing listens at {{{closed[0]}}}; see {log}")
                 time.sleep(POLL_S)
             yield exits

@@ -12,7 +12,7 @@ from urllib.parse import unquote, urljoin, urlsplit
 
 from bench.systems.config.schema import TlsTable
 from bench.systems.config.templates import fill
-from faults import stalls
+from faults import freezes
 from faults.links import Address
 from faults.network.http_client import HttpClient, HttpRequest, HttpResponse
 
@@ -42,7 +42,7 @@ class HandshakeErrors:
     def scan(self, line: str) -> None:
         if not HANDSHAKE_ERROR.search(line):
             return
-        now_s = stalls.awake_s()
+        now_s = freezes.awake_s()
         self._first_s = self._first_s or now_s
         self.lasted_s = now_s - self._first_s
         # The side that rejects a certificate logs the reason, and the other side only that it was rejected.

@@ -7,7 +7,7 @@ import socket
 from pathlib import Path
 
 from bench.systems.stacks.threads import TIMEOUT_S, Frame, NoStacksError, Thread
-from faults import stalls
+from faults import freezes
 from faults.processes import proc
 
 FOLDER = Path("/tmp")
@@ -46,7 +46,7 @@ def _request_socket(pid: int, address: Path) -> None:
     trigger.touch()
     try:
         os.kill(pid, signal.SIGQUIT)
-        if not stalls.poll(address.exists, TIMEOUT_S):
+        if not freezes.poll(address.exists, TIMEOUT_S):
             raise NoStacksError("the JVM refused the request, and may have printed its threads into its log")
     finally:
         trigger.unlink(missing_ok=True)

@@ -56,7 +56,7 @@ def classify_wrong_read(
     replicas = evidence.derive(Replicas)
     if result := wrong.as_duplicate_write(overwrite, replicas):
         return result
-    # A recovery phase restarts stalled nodes. The reads before that say nothing about what they end with.
+    # A recovery phase restarts stuck nodes. The reads before that say nothing about what they end with.
     stops_s = [stop.at_s for stop in evidence.records(Stopped) if stop.at_s < read.invoked_s]
     miss = _MissedWrite(check, history, read, overwrite, max([recovery_s, *stops_s]), replicas)
     return (

@@ -15,7 +15,7 @@ import pytest
 
 from bench.backends.live.waiting import wait_until
 from bench.core.case import Case, LoadSize, PlannedRound, Rounds, Settings
-from bench.core.timeline import RecoveryFinished, StallOutcome
+from bench.core.timeline import RecoveryFinished, RecoveryOutcome
 from bench.runs import case_file, store
 from tests import forked
 from tests.docs import ROOT
@@ -105,7 +105,7 @@ def test_each_attempt_reports_why_its_cluster_did_not_start(bench: Start, tmp_pa
     ],
 )
 @pytest.mark.long
-@pytest.mark.timeout(300)  # A node that keeps panicking stalls the recovery phase of both cases.
+@pytest.mark.timeout(300)  # A node that keeps panicking fails the recovery phase of both cases.
 def test_live_search_stops_only_at_invalid_unless_it_keeps_going(
     mode: str, options: tuple[str, ...], status: int, cases: int, bench: Start, tmp_path: Path
 ) -> None:
@@ -176,7 +176,7 @@ def test_no_run_of_shrinking_waits_out_an_outage(bench: Start, tmp_path: Path) -
     shrink = bench("shrink", file, "--system", describe(tmp_path), "--rounds", rounds, "--jobs", "1")
     output = final_output(shrink)
     outcomes = [it.outcome for run in store.runs_in(tmp_path).runs for it in run.evidence().records(RecoveryFinished)]
-    assert set(outcomes) <= {None, StallOutcome.CUT_SHORT, StallOutcome.GAVE_UP_WITHOUT_RESTART}, output
+    assert set(outcomes) <= {None, RecoveryOutcome.CUT_SHORT, RecoveryOutcome.GAVE_UP_WITHOUT_RESTART}, output
     (smallest,) = map(case_file.read, tmp_path.rglob("smallest.json"))
     assert smallest.settings == settings
     assert rounds_of(smallest).repeat == 1

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-from faults import stalls
+from faults import freezes
 from faults.background import background_thread
 from faults.errors import UserError, require_known
 from faults.links import Address
@@ -98,7 +98,7 @@ class Prometheus:
         return self.url if self._process.alive else self.describe_exit()
 
     def wait_until_ready(self) -> None:
-        if not stalls.poll(self._is_ready, START_DEADLINE_S):
+        if not freezes.poll(self._is_ready, START_DEADLINE_S):
             raise UserError(f"Prometheus did not start within {START_DEADLINE_S:g} s; see {self._log}")
 
     def _is_ready(self) -> bool:

@@ -24,7 +24,7 @@ from bench.core.schedule import Schedule
 from bench.core.timeline import (
     ApplicationStarted,
     BenchFailed,
-    BenchStalled,
+    BenchFroze,
     Bypassed,
     Exited,
     Killed,
@@ -32,12 +32,12 @@ from bench.core.timeline import (
     Probed,
     Ready,
     Record,
+    RecoveryFailure,
     RecoveryFinished,
+    RecoveryOutcome,
     ScenarioEnded,
     ShardsFound,
     ShutDown,
-    Stall,
-    StallOutcome,
     Started,
     Status,
 )
@@ -465,34 +465,34 @@ def test_until_applies_only_to_its_own_entry() -> None:
 @pytest.mark.parametrize(
     ("outcome", "logged_s", "verdict"),
     [
-        (StallOutcome.SERVED_AFTER_RESTART, [5], "SKIPPED"),
-        (StallOutcome.RESTART_DID_NOT_HELP, [5], "OUTAGE"),
-        (StallOutcome.RESTART_DID_NOT_HELP, [5, 41], "SKIPPED"),
+        (RecoveryOutcome.SERVED_AFTER_RESTART, [5], "SKIPPED"),
+        (RecoveryOutcome.RESTART_DID_NOT_HELP, [5], "OUTAGE"),
+        (RecoveryOutcome.RESTART_DID_NOT_HELP, [5, 41], "SKIPPED"),
     ],
 )
 def test_until_restart_covers_no_outage_after_the_restart(
-    outcome: StallOutcome, logged_s: list[int], verdict: str
+    outcome: RecoveryOutcome, logged_s: list[int], verdict: str
 ) -> None:
     expected = entries("expected = [{ outage = 'any', log = 'x', until = 'restart' }]")
     lines = [Logged(at_s, "n2", "x", matches=("x",)) for at_s in logged_s]
-    ended = RecoveryFinished(51.0, 10.0, Stall(30.0, "n2 did not respond", ("n2",)), outcome)
+    ended = RecoveryFinished(51.0, 10.0, RecoveryFailure(30.0, "n2 did not respond", ("n2",)), outcome)
     evidence = Evidence(tuple(requests()), {}, (*lines, Started(40, "n2"), ended), expected=expected)
     assert service_recovers(evidence).verdict == verdict
 
 
-def test_a_stall_of_the_bench_is_no_outage_and_hides_none_that_outlasts_it() -> None:
-    stall = BenchStalled(15, 3, 12)
+def test_a_freeze_of_the_bench_is_no_outage_and_hides_none_that_outlasts_it() -> None:
+    freeze = BenchFroze(15, 3, 12)
     before = requests(2, 3)
     in_flight = [Operation(0, "n1", PUT, LOST, 2.5, 15)]
     recovers = before + in_flight + requests(15, 17) + requests(17, 30, OK)
     assert check_history(recovers).verdict is Verdict.OUTAGE
-    assert check_history(recovers, stall).verdict is Verdict.VALID
-    assert check_history(before + in_flight + requests(15), stall).verdict is Verdict.OUTAGE
+    assert check_history(recovers, freeze).verdict is Verdict.VALID
+    assert check_history(before + in_flight + requests(15), freeze).verdict is Verdict.OUTAGE
 
 
-def test_a_stall_of_the_bench_is_listed_as_skipped() -> None:
-    results = check_all([], evidence_of(LED, BenchStalled(15, 3, 12)))
-    (result,) = (result for result in results if "stalled for 12.0 s" in result.reason)
+def test_a_freeze_of_the_bench_is_listed_as_skipped() -> None:
+    results = check_all([], evidence_of(LED, BenchFroze(15, 3, 12)))
+    (result,) = (result for result in results if "froze for 12.0 s" in result.reason)
     assert result.verdict is Verdict.SKIPPED
 
 
@@ -548,12 +548,12 @@ def test_a_small_latency_only_lengthens_the_deadline(latencies_ms: list[int], un
 @pytest.mark.parametrize(("node", "rule"), [("n1", "the leader's disk hung"), ("n3", "no writes during slow_disk")])
 def test_the_others_must_serve_while_a_disk_hangs(node: str, rule: str) -> None:
     timeline = Status(0.5, "n1", 0.5, "Leader", 1), *active(SlowDisk(node, 18_000), 2, 19)
-    stalled = requests(2, 20) + requests(20, 30, OK)
-    result = check_history(stalled, *timeline)
+    unserved = requests(2, 20) + requests(20, 30, OK)
+    result = check_history(unserved, *timeline)
     assert result.verdict == Verdict.OUTAGE
     assert result.rule == rule
-    assert check_history(stalled, *timeline, expected=suggested(result)).verdict is Verdict.SKIPPED
-    assert check_history(stalled + requests(5, 20, OK, nodes=["n2"]), *timeline).verdict is Verdict.VALID
+    assert check_history(unserved, *timeline, expected=suggested(result)).verdict is Verdict.SKIPPED
+    assert check_history(unserved + requests(5, 20, OK, nodes=["n2"]), *timeline).verdict is Verdict.VALID
 
 
 @pytest.mark.parametrize(
@@ -639,8 +639,8 @@ def hang_disk(cluster: SimulatedCluster, leader: str) -> None:
 # Recovery phase
 
 
-def check_recovery(outcome: StallOutcome | None, expected: tuple[Expected, ...] = ()) -> CheckResult:
-    ended = RecoveryFinished(51.0, 10.0, Stall(30.0, "n2 did not respond") if outcome else None, outcome)
+def check_recovery(outcome: RecoveryOutcome | None, expected: tuple[Expected, ...] = ()) -> CheckResult:
+    ended = RecoveryFinished(51.0, 10.0, RecoveryFailure(30.0, "n2 did not respond") if outcome else None, outcome)
     timeline = (*active(Pause("n2"), 8, 10), ended)
     return service_recovers(Evidence(tuple(requests()), {}, timeline, expected=expected))
 
@@ -652,26 +652,28 @@ def check_recovery(outcome: StallOutcome | None, expected: tuple[Expected, ...] 
         (requests(10, 15), [], "ERROR"),
         (requests(31, 40), [], "ERROR"),
         (requests(25, 30), [], "OUTAGE"),
-        (requests(10, 15), [BenchStalled(29, 15, 14)], "OUTAGE"),
+        (requests(10, 15), [BenchFroze(29, 15, 14)], "OUTAGE"),
         ([], [Exited(29, "n2")], "OUTAGE"),
     ],
 )
 def test_a_missed_deadline_is_an_outage_only_with_requests_or_a_node_that_is_down(
     history: list[Operation], records: list[Record], verdict: str
 ) -> None:
-    ended = RecoveryFinished(51.0, 10.0, Stall(30.0, "n2 lags", ("n2",)), StallOutcome.RESTART_DID_NOT_HELP)
+    ended = RecoveryFinished(
+        51.0, 10.0, RecoveryFailure(30.0, "n2 lags", ("n2",)), RecoveryOutcome.RESTART_DID_NOT_HELP
+    )
     assert service_recovers(Evidence(tuple(history), {}, (*records, ended))).verdict == verdict
 
 
 @pytest.mark.parametrize(
     ("outcome", "reason"),
     [
-        (StallOutcome.SERVED_AFTER_LONGER_WAIT, "served only after 41 s"),
-        (StallOutcome.SERVED_AFTER_RESTART, "served only after a restart"),
-        (StallOutcome.RESTART_DID_NOT_HELP, "not back"),
+        (RecoveryOutcome.SERVED_AFTER_LONGER_WAIT, "served only after 41 s"),
+        (RecoveryOutcome.SERVED_AFTER_RESTART, "served only after a restart"),
+        (RecoveryOutcome.RESTART_DID_NOT_HELP, "not back"),
     ],
 )
-def test_the_step_that_helped_is_the_result_and_can_be_expected(outcome: StallOutcome, reason: str) -> None:
+def test_the_step_that_helped_is_the_result_and_can_be_expected(outcome: RecoveryOutcome, reason: str) -> None:
     result = check_recovery(outcome)
     assert result.verdict == Verdict.OUTAGE
     assert result.reason[: len(reason)] == reason
@@ -681,12 +683,12 @@ def test_the_step_that_helped_is_the_result_and_can_be_expected(outcome: StallOu
 
 
 def test_an_expected_delay_does_not_cover_the_need_for_a_restart() -> None:
-    expected = suggested(check_recovery(StallOutcome.SERVED_AFTER_LONGER_WAIT))
-    assert check_recovery(StallOutcome.SERVED_AFTER_RESTART, expected).verdict is Verdict.OUTAGE
+    expected = suggested(check_recovery(RecoveryOutcome.SERVED_AFTER_LONGER_WAIT))
+    assert check_recovery(RecoveryOutcome.SERVED_AFTER_RESTART, expected).verdict is Verdict.OUTAGE
 
 
-@pytest.mark.parametrize(("outcome", "verdict"), [(None, "VALID"), (StallOutcome.DATA_IS_LOST, "SKIPPED")])
-def test_other_recoveries_are_no_outage(outcome: StallOutcome | None, verdict: str) -> None:
+@pytest.mark.parametrize(("outcome", "verdict"), [(None, "VALID"), (RecoveryOutcome.DATA_IS_LOST, "SKIPPED")])
+def test_other_recoveries_are_no_outage(outcome: RecoveryOutcome | None, verdict: str) -> None:
     assert check_recovery(outcome).verdict == verdict
 
 
@@ -761,7 +763,7 @@ def test_the_responses_of_a_node_come_with_its_role_and_its_successes() -> None:
 def test_an_outage_that_something_else_ended_did_not_end_by_itself() -> None:
     history = requests(2, 16) + requests(16, 30, OK)
     assert "a further fault" in check_history(history, *active(Pause("n3"), 15)).notes[0]
-    restart = RecoveryFinished(17, 14, Stall(15, "stuck"), StallOutcome.SERVED_AFTER_RESTART)
+    restart = RecoveryFinished(17, 14, RecoveryFailure(15, "stuck"), RecoveryOutcome.SERVED_AFTER_RESTART)
     assert not check_history(history, restart).notes
 
 
@@ -775,9 +777,9 @@ def test_the_bundled_node_gets_no_advice_on_a_system_config() -> None:
     assert not result.advice
 
 
-def stalled_n3(history: Iterable[Operation], *, is_about_views: bool = False) -> CheckResult:
-    stall = Stall(29, "stuck", ("n3",), ("the status of n3",), is_about_views)
-    finished = RecoveryFinished(29, 10, stall, StallOutcome.GAVE_UP_WITHOUT_RESTART)
+def stuck_n3(history: Iterable[Operation], *, is_about_views: bool = False) -> CheckResult:
+    failure = RecoveryFailure(29, "stuck", ("n3",), ("the status of n3",), is_about_views)
+    finished = RecoveryFinished(29, 10, failure, RecoveryOutcome.GAVE_UP_WITHOUT_RESTART)
     return service_recovers(Evidence(tuple(history), {}, (N1_LEADS, finished)))
 
 
@@ -786,13 +788,13 @@ def stalled_n3(history: Iterable[Operation], *, is_about_views: bool = False) ->
     [(LOST, False, "requests to n3"), (OK, False, "the status"), (LOST, True, "the status")],
 )
 def test_a_failed_recovery_begins_with_what_shows_it(response: Response, is_about_views: bool, first: str) -> None:
-    result = stalled_n3(requests(response=response), is_about_views=is_about_views)
+    result = stuck_n3(requests(response=response), is_about_views=is_about_views)
     assert result.details[0].startswith(first)
     assert not result.advice
 
 
 def test_a_failed_recovery_says_since_when_its_node_was_silent() -> None:
-    result = stalled_n3([operation(3.5, PUT, OK, "n3"), *requests(5)])
+    result = stuck_n3([operation(3.5, PUT, OK, "n3"), *requests(5)])
     assert result.notes == ("n3 had served no request for 25 s",)
 
 

@@ -22,10 +22,10 @@ from bench.core.timeline import (
     Logged,
     PortTaken,
     Record,
+    RecoveryFailure,
     RecoveryFinished,
+    RecoveryOutcome,
     ShutDown,
-    Stall,
-    StallOutcome,
     Started,
     Status,
 )
@@ -53,10 +53,10 @@ def sent(at_s: float, request: Request, response: Response = OK) -> Operation:
     return Operation(0, "n1", request, response, at_s, at_s + 0.1)
 
 
-def stall(outcome: StallOutcome = StallOutcome.SERVED_AFTER_LONGER_WAIT) -> list[Record | Operation]:
+def failed_recovery(outcome: RecoveryOutcome = RecoveryOutcome.SERVED_AFTER_LONGER_WAIT) -> list[Record | Operation]:
     """Return a recovery phase in which n1 does not serve from 10 s to 50 s."""
     refused = sent(29, Put("k", "1"), Response(Outcome.FAILED))
-    return [refused, RecoveryFinished(50, 10, Stall(30, "n1 did not respond", ("n1",)), outcome)]
+    return [refused, RecoveryFinished(50, 10, RecoveryFailure(30, "n1 did not respond", ("n1",)), outcome)]
 
 
 def read(value: str | None) -> list[Operation]:
@@ -99,8 +99,10 @@ APPLIES = {
     "declared crash: its status": run(EXIT, entry="exit = 1"),
     "declared crash: its error and its fault": run(*PAUSE, IO_EXIT, entry="exit = 1, log = 'wal', fault = 'pause'"),
     "declared crash: its panic": run(PANIC, entry="log = 'oops'"),
-    "declared outage: its length and its fault": run(*PAUSE, *stall(), entry="outage = 41, fault = 'pause'"),
-    "declared outage: its line": run(ANNOUNCEMENT, *stall(), entry="outage = 'any', log = 'help', until = 'restart'"),
+    "declared outage: its length and its fault": run(*PAUSE, *failed_recovery(), entry="outage = 41, fault = 'pause'"),
+    "declared outage: its line": run(
+        ANNOUNCEMENT, *failed_recovery(), entry="outage = 'any', log = 'help', until = 'restart'"
+    ),
     "shared key: a pattern": run(KeysShared(1, ("k*",)), *read(None)),
     "disk error: a silent exit": run(*FSYNC, EXIT),
     "disk error: an assertion": run(*FSYNC, Logged(19.9, "n1", "Fatal assertion"), exit_after("", -6)),
@@ -111,7 +113,7 @@ APPLIES = {
     "damaged files: a panic": run(*DAMAGE, PANIC, EXIT),
     "damaged files: a lost file": run(*active(DiskLoss("n1", without="log"), 1, 2), EXIT),
     "damaged node: the others serve": run(
-        FileDamaged(1, "n1", "wal", 0, 1), *stall(StallOutcome.SERVED_WITHOUT_DAMAGED_NODES)
+        FileDamaged(1, "n1", "wal", 0, 1), *failed_recovery(RecoveryOutcome.SERVED_WITHOUT_DAMAGED_NODES)
     ),
     "removed node: by the bench": run(sent(18, Leave("n1")), EXIT),
     "removed node: a clean exit before the response": run(*OPEN_LEAVE, CLEAN_EXIT),
@@ -132,18 +134,20 @@ NEAR_MISSES = {
     "declared crash: the line of an exit": run(PANIC, entry="exit = 1, log = 'oops'"),
     "declared crash: the line of an outage": run(PANIC, entry="outage = 9, log = 'oops'"),
     "declared crash: an entry without an exit": run(Exited(20, "n1"), entry="outage = 9"),
-    "declared outage: too long": run(*stall(), entry="outage = 39"),
-    "declared outage: an entry without an outage": run(*stall(), entry="exit = 1"),
-    "declared outage: another fault": run(*PAUSE, *stall(), entry="outage = 'any', fault = 'cut'"),
-    "declared outage: no line": run(*stall(), entry="outage = 'any', log = 'help'"),
+    "declared outage: too long": run(*failed_recovery(), entry="outage = 39"),
+    "declared outage: an entry without an outage": run(*failed_recovery(), entry="exit = 1"),
+    "declared outage: another fault": run(*PAUSE, *failed_recovery(), entry="outage = 'any', fault = 'cut'"),
+    "declared outage: no line": run(*failed_recovery(), entry="outage = 'any', log = 'help'"),
     "declared outage: a line before a restart": run(
         ANNOUNCEMENT,
         Started(40, "n1"),
-        *stall(StallOutcome.RESTART_DID_NOT_HELP),
+        *failed_recovery(RecoveryOutcome.RESTART_DID_NOT_HELP),
         entry="outage = 'any', log = 'help', until = 'restart'",
     ),
     "declared outage: a line after the deadline": run(
-        Logged(45, "n1", "help"), *stall(StallOutcome.RESTART_DID_NOT_HELP), entry="outage = 'any', log = 'help'"
+        Logged(45, "n1", "help"),
+        *failed_recovery(RecoveryOutcome.RESTART_DID_NOT_HELP),
+        entry="outage = 'any', log = 'help'",
     ),
     "shared key: another key": run(KeysShared(1, ("other",)), *read(None)),
     "disk error: another kind of fault": run(*PAUSE, IO_EXIT),
@@ -163,8 +167,8 @@ NEAR_MISSES = {
     "damaged files: an empty disk since": run(*DAMAGE, *active(DiskLoss("n1"), 3, 4), EXIT),
     "damaged files: back in service": run(*DAMAGE, *WRITES, EXIT),
     "damaged files: SIGSEGV": run(*DAMAGE, SEGFAULT),
-    "damaged node: no damage": run(*stall(StallOutcome.SERVED_WITHOUT_DAMAGED_NODES)),
-    "damaged node: the others stall too": run(FileDamaged(1, "n1", "wal", 0, 1), *stall()),
+    "damaged node: no damage": run(*failed_recovery(RecoveryOutcome.SERVED_WITHOUT_DAMAGED_NODES)),
+    "damaged node: the others are stuck too": run(FileDamaged(1, "n1", "wal", 0, 1), *failed_recovery()),
     "removed node: an undeclared request": run(OTHER_CLIENT, Evicted(19.5, "n1"), CLEAN_EXIT),
     "removed node: another name": run(sent(19, Leave("n3")), Evicted(19.5, "n1"), EXIT),
     "removed node: a refusal": run(sent(19, Leave("n1"), Response(Outcome.FAILED)), CLEAN_EXIT),

@@ -15,7 +15,7 @@ from bench.core.case import Case, NodeSettings, Settings
 from bench.core.operations import AdminRequest, Join, Leave, TakeSnapshot, Transfer
 from bench.core.schedule import Admin, AnyAction, Clients, Schedule
 from bench.core.status import NodeStatus
-from bench.core.timeline import Converged, Killed, RecoveryBegan, RecoveryFinished, StallOutcome, select
+from bench.core.timeline import Converged, Killed, RecoveryBegan, RecoveryFinished, RecoveryOutcome, select
 from bench.core.verdict import Verdict, by_precedence
 from bench.runs.checking import check_all
 from bench.workloads.key_value.durability import acknowledged_writes_survive
@@ -154,13 +154,13 @@ def test_crashed_majority_is_reported_as_crash_not_divergence() -> None:
     ("silent_s", "restart_helps", "outcome"),
     [
         (10, False, None),
-        (30, False, StallOutcome.SERVED_AFTER_LONGER_WAIT),
-        (math.inf, True, StallOutcome.SERVED_AFTER_RESTART),
-        (math.inf, False, StallOutcome.RESTART_DID_NOT_HELP),
+        (30, False, RecoveryOutcome.SERVED_AFTER_LONGER_WAIT),
+        (math.inf, True, RecoveryOutcome.SERVED_AFTER_RESTART),
+        (math.inf, False, RecoveryOutcome.RESTART_DID_NOT_HELP),
     ],
 )
 def test_recovery_records_the_step_that_helped(
-    silent_s: float, restart_helps: bool, outcome: StallOutcome | None
+    silent_s: float, restart_helps: bool, outcome: RecoveryOutcome | None
 ) -> None:
     class SilentNode(SimulatedBackend):
         def status(self, node: str, key: str = "") -> NodeStatus | None:

@@ -5,7 +5,7 @@ import pytest
 from bench.checkers.fault_coverage import some_fault_hit
 from bench.core.case import PlannedRound
 from bench.core.evidence import Evidence
-from bench.core.timeline import BenchStalled, Exited, HalfClosed, NoPacketDrops, Record, RoundEnded, UntrackedSyscall
+from bench.core.timeline import BenchFroze, Exited, HalfClosed, NoPacketDrops, Record, RoundEnded, UntrackedSyscall
 from bench.core.verdict import Check, CheckResult, Verdict, Visibility
 from bench.runs.check_table import BUILT_IN_CHECKS, OPTIONAL_CHECKS, SKIP_NOTICES, table
 from bench.runs.checking import check_all, checks_of_run, find, name_of
@@ -56,7 +56,7 @@ def test_a_built_in_check_may_have_several_results_and_what_was_skipped_follows(
     [
         (UntrackedSyscall(1, "n1", "io_uring", "its writes escape the faults"), "io_uring"),
         (HalfClosed(1, Link("n1", "n2")), "half-close"),
-        (BenchStalled(3, 1, 2), "availability during stalls"),
+        (BenchFroze(3, 1, 2), "availability during freezes"),
         (RoundEnded(2, 1, PlannedRound("power_loss"), missed="it timed out"), "the precondition of power_loss"),
     ],
 )

@@ -9,7 +9,7 @@ import pytest
 
 from bench.backends.live.capabilities import unsupported_here
 from bench.core.operations import Leave, Operation, Outcome, Response
-from bench.core.timeline import BenchStalled, FaultBegan, FaultEnded, Started
+from bench.core.timeline import BenchFroze, FaultBegan, FaultEnded, Started
 from bench.core.verdict import Verdict
 from bench.scenarios import test_basics, test_extended
 from bench.systems.spec import SystemSpec
@@ -80,7 +80,7 @@ def test_stale_reads_and_any_winner_of_a_conflict_pass(history: list[Operation])
 )
 def test_early_or_missing_reads_decide_nothing(history: list[Operation]) -> None:
     assert not problems(history, Verdict.INVALID) | problems(history, Verdict.OUTAGE)
-    assert "the final reads stalled" in " ".join(problems(history, Verdict.UNKNOWN).values())
+    assert "the final reads got stuck" in " ".join(problems(history, Verdict.UNKNOWN).values())
 
 
 @pytest.mark.parametrize("consistency", ["linearizable", "linearizable-writes", "eventual"])
@@ -184,8 +184,8 @@ def test_clients_delete_if_the_store_can(option: str) -> None:
 
 @pytest.mark.parametrize("values", [("a", None), (None, None)])
 @pytest.mark.parametrize(("read_s", "is_violation"), [(30, False), (40, True)])
-def test_the_replicas_get_their_time_after_a_stall(
+def test_the_replicas_get_their_time_after_a_freeze(
     values: tuple[str | None, ...], read_s: float, is_violation: bool
 ) -> None:
-    evidence = as_evidence([A, *reads(read_s, *values)], (*STARTS, BenchStalled(29, 2, 27)))
+    evidence = as_evidence([A, *reads(read_s, *values)], (*STARTS, BenchFroze(29, 2, 27)))
     assert any(check(evidence).verdict.is_violation for check in EVENTUAL.all_checks) is is_violation

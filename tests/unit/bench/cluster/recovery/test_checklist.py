@@ -9,7 +9,7 @@ import pytest
 
 from bench.backends.simulated.backend import SimulatedCluster
 from bench.checkers.liveness import service_recovers
-from bench.cluster.recovery.attempt import RecoveryAttempt, StallError, new_recovery
+from bench.cluster.recovery.attempt import RecoveryAttempt, RecoveryError, new_recovery
 from bench.cluster.recovery.checklist import CheckState, RecoveryCheck, recovery_checks, recovery_checks_pass
 from bench.cluster.recovery.phase import RecoveryPhase
 from bench.core.case import NodeSettings, Plan, Settings
@@ -118,7 +118,7 @@ def test_new_responses_extend_the_deadline_and_repeated_ones_do_not() -> None:
     workload = replace(WORKLOADS["keys"], unread=unread)
     with SimulatedCluster(plan(3, seed=1)) as cluster:
         cluster.wait_for_leader()
-        with pytest.raises(StallError, match="did not serve get key-10"):
+        with pytest.raises(RecoveryError, match="did not serve get key-10"):
             RecoveryAttempt(cluster.backend, workload, new_recovery(cluster.backend, workload), timeout_s=1).run()
 
 
@@ -153,7 +153,7 @@ def test_a_write_that_would_take_a_pause_is_skipped_if_pauses_are_left_out() -> 
 
 
 @pytest.mark.parametrize("left_out", ["kill", "full_restart"])
-def test_a_stalled_cluster_is_not_killed_if_that_is_left_out(left_out: str) -> None:
+def test_a_stuck_cluster_is_not_killed_if_that_is_left_out(left_out: str) -> None:
     workload = replace(WORKLOADS["keys"], unread=lambda *_: [Get("never enough")])
     settings = Settings(outage_after_s=1, node=NodeSettings(heartbeat_timeout_s=0.2, election_timeout_s=0.2))
     with SimulatedCluster(Plan(nodes=("n1",), members=("n1",), settings=settings), left_out={left_out}) as cluster:
@@ -171,7 +171,7 @@ def test_the_reads_of_a_node_that_had_served_all_do_not_extend_the_deadline() ->
     with SimulatedCluster(plan(3, seed=1)) as cluster:
         cluster.wait_for_leader()
         began = new_recovery(cluster.backend, workload)
-        with pytest.raises(StallError):
+        with pytest.raises(RecoveryError):
             RecoveryAttempt(cluster.backend, workload, began, timeout_s=1).run()
         assert cluster.now_s < began.at_s + 5
 

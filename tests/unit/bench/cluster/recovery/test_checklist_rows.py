@@ -19,7 +19,7 @@ from bench.core import timeline
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
 from bench.core.operations import Operation, Outcome, Request, Response
-from bench.core.timeline import BareMajority, Record, RoundsPlanned, StallOutcome, Status, View, ViewsPolled
+from bench.core.timeline import BareMajority, Record, RecoveryOutcome, RoundsPlanned, Status, View, ViewsPolled
 from bench.core.verdict import Verdict
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value.requests import Cas, Freshness, Get, Put
@@ -49,12 +49,12 @@ def recovery(
     lacks: tuple[str, ...] = (),
     is_short: bool = False,
     precedes_restart: bool = False,
-    outcome: StallOutcome | None = None,
+    outcome: RecoveryOutcome | None = None,
 ) -> Evidence:
     """Return a run with a recovery phase from 10 s to 20 s, in which by default every node writes and reads."""
     began = timeline.RecoveryBegan(10, workload, 0, lacks, precedes_restart, is_short=is_short)
-    stall = timeline.Stall(15, "it was stuck") if outcome else None
-    finished = timeline.RecoveryFinished(20, 10, stall, outcome)
+    failure = timeline.RecoveryFailure(15, "it was stuck") if outcome else None
+    finished = timeline.RecoveryFinished(20, 10, failure, outcome)
     starts = (timeline.Started(0, node) for node in NODES)
     return Evidence(tuple(history), {}, in_order(*starts, *records, began, finished))
 
@@ -217,13 +217,13 @@ def test_a_case_that_misses_a_round_without_a_violation_is_unknown() -> None:
     assert "ran only 0 of 1 rounds" in result.reason
 
 
-def test_a_stall_before_the_whole_deadline_is_unknown() -> None:
-    result, *_ = recovery_checks_pass(recovery(outcome=StallOutcome.CUT_SHORT))
+def test_a_failed_recovery_before_the_whole_deadline_is_unknown() -> None:
+    result, *_ = recovery_checks_pass(recovery(outcome=RecoveryOutcome.CUT_SHORT))
     assert result.verdict is Verdict.UNKNOWN
 
 
-def test_a_stall_that_is_an_outage_is_reported_once() -> None:
-    evidence = recovery(outcome=StallOutcome.GAVE_UP_WITHOUT_RESTART)
+def test_a_failed_recovery_that_is_an_outage_is_reported_once() -> None:
+    evidence = recovery(outcome=RecoveryOutcome.GAVE_UP_WITHOUT_RESTART)
     assert service_recovers(evidence).verdict is Verdict.OUTAGE
     assert {result.verdict for result in recovery_checks_pass(evidence)} == {Verdict.SKIPPED}
 

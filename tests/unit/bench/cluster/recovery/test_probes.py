@@ -117,12 +117,12 @@ def test_a_member_that_writes_do_not_bring_back_is_an_outage(distortion: Distort
     recovery, _ = end(cluster)
     (ended,) = select(cluster.timeline, RecoveryFinished)
     assert recovery is Verdict.OUTAGE
-    assert ended.stall is not None
+    assert ended.failure is not None
     writes = (op for op in cluster.history if op.request.access is Access.WRITE)
-    assert any(ended.stall.at_s - 5 < write.invoked_s < ended.stall.at_s for write in writes)
+    assert any(ended.failure.at_s - 5 < write.invoked_s < ended.failure.at_s for write in writes)
     if distortion is followers_are_stuck:
-        affected = ended.stall.details[0].partition(":")[0]
-        assert ended.stall.reason.startswith(affected), "the status of the affected node comes first"
+        affected = ended.failure.details[0].partition(":")[0]
+        assert ended.failure.reason.startswith(affected), "the status of the affected node comes first"
 
 
 @pytest.mark.parametrize("distortion", CORRECT)

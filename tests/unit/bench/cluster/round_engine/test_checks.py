@@ -11,7 +11,7 @@ import pytest
 
 from bench.cluster.cluster import Cluster
 from bench.core.operations import Access
-from bench.core.timeline import Overloaded, RecoveryBegan, RecoveryFinished, StallOutcome
+from bench.core.timeline import Overloaded, RecoveryBegan, RecoveryFinished, RecoveryOutcome
 from bench.core.verdict import Verdict, Visibility
 from bench.runs.runner import Run, run_case
 from bench.search.context import REST_S, CaseEvent, SearchContext
@@ -55,7 +55,7 @@ def reported(search: SearchContext) -> list[str]:
     return [name for name, _ in itertools.groupby(names)]
 
 
-def outcomes(run: Run) -> list[StallOutcome | None]:
+def outcomes(run: Run) -> list[RecoveryOutcome | None]:
     return [ended.outcome for ended in run.stored.evidence().records(RecoveryFinished)]
 
 
@@ -65,14 +65,14 @@ def test_a_new_outage_is_reported_before_its_round_has_ended_and_gets_a_short_re
     run, search = run_stuck()
     assert reported(search)[:3] == ["longer_log", NAME, "longer_log"]
     assert str(run.decisive.signature) == NAME
-    assert outcomes(run) == [StallOutcome.CUT_SHORT]
+    assert outcomes(run) == [RecoveryOutcome.CUT_SHORT]
     assert search.executions()["longer_log"] == pytest.approx((1, 0.0)), "the outage is not the round's time"
 
 
 def test_a_known_outage_is_not_reported(run_stuck: Callable[..., tuple[Run, SearchContext]]) -> None:
     run, search = run_stuck(found=frozenset({NAME}))
     assert run.verdict == Verdict.OUTAGE
-    assert outcomes(run) == [StallOutcome.CUT_SHORT]
+    assert outcomes(run) == [RecoveryOutcome.CUT_SHORT]
     assert not any(event.signature for event in search.events)
 
 

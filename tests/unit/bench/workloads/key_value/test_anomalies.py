@@ -14,11 +14,11 @@ from bench.core.timeline import (
     Exited,
     Killed,
     Record,
+    RecoveryFailure,
     RecoveryFinished,
+    RecoveryOutcome,
     RoundEnded,
     ScenarioEnded,
-    Stall,
-    StallOutcome,
     Started,
     Status,
 )
@@ -128,7 +128,7 @@ def test_the_headline_names_the_anomaly(headline: str) -> None:
 
 @pytest.mark.parametrize(
     "healed",
-    [RecoveryFinished(42, 40, None, StallOutcome.RESTART_DID_NOT_HELP), RoundEnded(40, 0, PlannedRound("last"))],
+    [RecoveryFinished(42, 40, None, RecoveryOutcome.RESTART_DID_NOT_HELP), RoundEnded(40, 0, PlannedRound("last"))],
 )
 def test_reads_after_the_last_fault_decide_whether_a_write_is_lost(healed: Record) -> None:
     split_brain = linearizable_read(31, "old"), linearizable_read(32, "new", node="n1")
@@ -190,7 +190,9 @@ def test_the_check_of_durability_does_not_lead_a_stale_read() -> None:
 
 @pytest.mark.parametrize(("exit_s", "verdicts"), [(11, ["CRASH"]), (2, ["CRASH", "OUTAGE"])])
 def test_only_a_node_that_keeps_crashing_explains_an_outage(exit_s: float, verdicts: list[str]) -> None:
-    recovery = RecoveryFinished(60, 10, Stall(30, "n1 did not serve", ("n1",)), StallOutcome.RESTART_DID_NOT_HELP)
+    recovery = RecoveryFinished(
+        60, 10, RecoveryFailure(30, "n1 did not serve", ("n1",)), RecoveryOutcome.RESTART_DID_NOT_HELP
+    )
     found = results_of([OLD], Started(0, "n1"), Exited(exit_s, "n1", 1, "fatal: bad record"), recovery)
     assert [result.verdict for result in found] == verdicts
     assert found[0].reason == "n1 exited with status 1; its last logged error: fatal: bad record"
@@ -201,7 +203,10 @@ def test_an_outage_shows_what_each_node_responded() -> None:
     refusal = Response(Outcome.UNKNOWN, "status 503", message="no leader")
     history = [OLD, *(at(at_s, Put("k", "x"), refusal, node="n3") for at_s in (28, 29))]
     (result,) = results_of(
-        history, RecoveryFinished(60, 10, Stall(30, "n3 did not serve", ("n3",)), StallOutcome.RESTART_DID_NOT_HELP)
+        history,
+        RecoveryFinished(
+            60, 10, RecoveryFailure(30, "n3 did not serve", ("n3",)), RecoveryOutcome.RESTART_DID_NOT_HELP
+        ),
     )
     assert [*map(str.strip, result.details)] == ["requests to n3 until the deadline", "2 x put: status 503: no leader"]
 

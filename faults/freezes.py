@@ -1,9 +1,9 @@
-"""Detection of stalls of this process, and a deadline clock that excludes them.
+"""Detection of freezes of this process, and a deadline clock that excludes them.
 
-A stall is a period in which no thread of the process runs: after Ctrl-Z, in a paused virtual machine, or without CPU
+A freeze is a period in which no thread of the process runs: after Ctrl-Z, in a paused virtual machine, or without CPU
 time. The monotonic clock runs on, so every deadline on it would pass, although nothing was tried meanwhile.
 
-While the process is `watched`, a thread reads the clock at every tick, and a long gap between two readings is a stall.
+While the process is `watched`, a thread reads the clock at every tick, and a long gap between two readings is a freeze.
 Any reading ends the gap, so a wait that wakes up before that thread already has the right time.
 """
 
@@ -21,12 +21,12 @@ T = TypeVar("T")
 
 POLL_S = 0.01
 TICK_S = 0.05
-"""The interval between two readings of the clock. This much of each stall still counts towards deadlines."""
-MIN_STALL_S = 1.0
-"""The shortest gap that counts as a stall. Shorter ones are common on a busy machine, and deadlines allow for them."""
+"""The interval between two readings of the clock. This much of each freeze still counts towards deadlines."""
+MIN_FREEZE_S = 1.0
+"""The shortest gap that counts as a freeze. Shorter ones are common on a busy machine, and deadlines allow for them."""
 
 
-class StallPeriod(NamedTuple):
+class Freeze(NamedTuple):
     """A period in which this process did not run, as after Ctrl-Z. Times are on the monotonic clock."""
 
     since_s: float
@@ -39,8 +39,8 @@ class Clock:
     """A monotonic clock that detects from gaps between readings when this process did not run. Thread-safe."""
 
     def __init__(self) -> None:
-        self.periods: list[StallPeriod] = []
-        self._stalled_s = 0.0
+        self.periods: list[Freeze] = []
+        self._frozen_s = 0.0
         self._watchers = 0
         self._last_s = (0.0, 0.0)
         """The last readings of the monotonic clock and of `host.BOOT_CLOCK`."""
@@ -54,11 +54,11 @@ class Clock:
             boot_s = time.clock_gettime(host.BOOT_CLOCK)
             self._last_s = (now_s, boot_s)
             lasted_s = max(now_s - last_s, boot_s - last_boot_s)
-            if self._watchers and lasted_s > MIN_STALL_S:
+            if self._watchers and lasted_s > MIN_FREEZE_S:
                 since_s = min(last_s + TICK_S, now_s)
-                self._stalled_s += now_s - since_s
-                self.periods.append(StallPeriod(since_s, now_s, lasted_s))
-            return now_s, self._stalled_s
+                self._frozen_s += now_s - since_s
+                self.periods.append(Freeze(since_s, now_s, lasted_s))
+            return now_s, self._frozen_s
 
     @contextlib.contextmanager
     def ticking(self) -> Iterator[None]:
@@ -82,13 +82,13 @@ def awake_s() -> float:
     return now_s - lost_s
 
 
-def stalled_s() -> float:
-    """Return the total seconds for which this process was stalled, as by Ctrl-Z, while it was `watched`."""
+def frozen_s() -> float:
+    """Return the total seconds for which this process was frozen, as by Ctrl-Z, while it was `watched`."""
     _, lost_s = CLOCK.read()
     return lost_s
 
 
-def periods() -> list[StallPeriod]:
+def periods() -> list[Freeze]:
     """Return the periods in which this process did not run, oldest first."""
     CLOCK.read()
     return list(CLOCK.periods)
@@ -115,16 +115,16 @@ def poll(condition: Callable[[], T], timeout_s: float, pause_s: float = POLL_S) 
 @contextlib.contextmanager
 def watched() -> Iterator[None]:
     """During the block, detect periods in which this process does not run, so that deadlines can exclude them."""
-    with CLOCK.ticking(), background_thread("stalls", lambda ended: wait(ended, math.inf)):
+    with CLOCK.ticking(), background_thread("freezes", lambda ended: wait(ended, math.inf)):
         yield
 
 
-def retry_after_stall(call: Callable[[], T]) -> T:
+def retry_after_freeze(call: Callable[[], T]) -> T:
     """Run a blocking call such as `recv`. Retry once if it times out and this process was suspended meanwhile."""
-    before_s = stalled_s()
+    before_s = frozen_s()
     try:
         return call()
     except TimeoutError:
-        if stalled_s() == before_s:
+        if frozen_s() == before_s:
             raise
     return call()

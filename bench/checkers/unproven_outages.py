@@ -1,4 +1,4 @@
-"""UNKNOWN: a majority served nothing for seconds, and the test ended its fault before that could count as an outage.
+"""UNKNOWN: an unproven outage. A majority served nothing for seconds, but the test ended its fault too early to judge.
 
 Unlike `liveness`, this check ignores the timeout scale of the run, and counts slow nodes and links as healthy.
 """
@@ -44,16 +44,16 @@ def failover_s(settings: Settings, system_timeout_scale: float) -> float:
 
 def service_resumes_during_faults(evidence: Evidence) -> list[CheckResult]:
     """Return an UNKNOWN result if requests to a majority went unserved until a fault ended, or else no result."""
-    stall = next((stall for stall in _stalls(evidence) if not waive(stall, evidence)), None)
-    if stall is None:
+    outage = next((outage for outage in _unproven_outages(evidence) if not waive(outage, evidence)), None)
+    if outage is None:
         return []
-    # The stall may have gone on after the heal, or outlasted the deadline. It is then a proven outage.
+    # The outage may have gone on after the heal, or outlasted the deadline. It is then a proven outage.
     decided = [*liveness.healthy_majority_is_available(evidence), liveness.service_recovers(evidence)]
-    return [] if any(result.verdict.is_violation for result in decided) else [stall.result]
+    return [] if any(result.verdict.is_violation for result in decided) else [outage.result]
 
 
-def _stalls(evidence: Evidence) -> Iterator[Outage]:
-    """Yield the stalls that lasted until a heal, for each majority, kind of request and shard."""
+def _unproven_outages(evidence: Evidence) -> Iterator[Outage]:
+    """Yield the unproven outages that lasted until a heal, for each majority, kind of request and shard."""
     faults = [period for period in cluster_fault_periods(evidence) if not period.is_instant]
     shard_keys = [key for found in evidence.records(ShardsFound) for key in found.keys]
     for ended in evidence.records(FaultEnded):
@@ -66,8 +66,8 @@ def _stalls(evidence: Evidence) -> Iterator[Outage]:
                 continue
             during = Majority(max(majority.since_s, healed.since_s), until_s, majority.nodes)
             for access, key in product(liveness.ACCESSES, ("", *shard_keys)):
-                if stall := _final_stall(during, access, key, evidence):
-                    yield stall
+                if outage := _outage_until_heal(during, access, key, evidence):
+                    yield outage
 
 
 def _connected_majorities(evidence: Evidence) -> list[Majority]:
@@ -77,28 +77,28 @@ def _connected_majorities(evidence: Evidence) -> list[Majority]:
     return list(majorities(replace(evidence, timeline=tuple(timeline))))
 
 
-def _final_stall(majority: Majority, access: Access, shard_key: str, evidence: Evidence) -> Outage | None:
-    """Return the stall with which the majority's interval ends, or None if it has none that outlasts a failover."""
+def _outage_until_heal(majority: Majority, access: Access, shard_key: str, evidence: Evidence) -> Outage | None:
+    """Return the outage with which the majority's interval ends, or None if none outlasts a failover."""
     until_s = majority.until_s
     served_s, unserved = _requests_since_last_served(majority, access, shard_key, evidence)
     if not unserved:
         return None
-    stalled = majority._replace(since_s=_stall_start_s(unserved, served_s, until_s, evidence))
+    silent = majority._replace(since_s=_outage_start_s(unserved, served_s, until_s, evidence))
 
-    slow = [period for period in evidence.derive(liveness.slowdowns) if period.overlaps(stalled.since_s, until_s)]
+    slow = [period for period in evidence.derive(liveness.slowdowns) if period.overlaps(silent.since_s, until_s)]
     if any(_blocks_clients(period, majority) for period in slow):
         return None  # The requests may not have arrived.
 
     allowed_s = failover_s(evidence.settings, evidence.system_timeout_scale)
     if slow:  # Each step of the election waits for the slow link or disk.
         allowed_s += DELAYS_PER_FAILOVER * max(period.delay_s for period in slow)
-    lasted_s = awake_between(evidence.timeline, stalled.since_s, until_s)
+    lasted_s = awake_between(evidence.timeline, silent.since_s, until_s)
     if lasted_s <= allowed_s:
         return None
 
     # Requests fail during any failover. Only one that is unserved after it says something about the system.
     # The failover begins at the fault, even if the first request comes later.
-    due_s = after_awake(evidence.timeline, min(stalled.since_s, _last_fault_s(majority, evidence)), allowed_s)
+    due_s = after_awake(evidence.timeline, min(silent.since_s, _last_fault_s(majority, evidence)), allowed_s)
     if slow:  # The bench sends no probes under latency, so it cannot demand a request to each node.
         was_tried = _has_overdue_request(majority, unserved, due_s)
     else:
@@ -107,18 +107,18 @@ def _final_stall(majority: Majority, access: Access, shard_key: str, evidence: E
         if due_s > until_s:
             return None
         was_tried = _was_tried(majority._replace(since_s=due_s), unserved, evidence)
-    # The bench sends rival leaders no probe, because one of them would lose it. That must not turn a stall into a pass.
+    # The bench sends rival leaders no probe, because one would lose it. That must not turn an outage into a pass.
     rivals = _rival_leaders(majority._replace(since_s=due_s), evidence)
     is_unprobed = bool(rivals) and any(op.completed_s >= due_s for op in unserved)
     if not (was_tried or is_unprobed):
         return None
 
     nodes = tuple(sorted(majority.nodes))
-    problem = f"{listed(nodes)} served no {access.value} for {lasted_s:.1f} s from {stalled.since_s:.4f}"
+    problem = f"{listed(nodes)} served no {access.value} for {lasted_s:.1f} s from {silent.since_s:.4f}"
     advice = f"to decide whether that is an outage, {_remedy(slow, rivals, evidence)}"
     result = CheckResult(CHECK, Verdict.UNKNOWN, f"{problem}, until the test ended its fault", until_s)
-    result = replace(result, nodes=nodes, since_s=stalled.since_s, advice=(advice,))
-    return Outage(result, lasted_s, is_leader_disk_hang=_has_slow_leader_disk(stalled, evidence))
+    result = replace(result, nodes=nodes, since_s=silent.since_s, advice=(advice,))
+    return Outage(result, lasted_s, is_leader_disk_hang=_has_slow_leader_disk(silent, evidence))
 
 
 def _requests_since_last_served(
@@ -139,8 +139,8 @@ def _requests_since_last_served(
     return served_s, [op for op in sent if op.completed_s > served_s]
 
 
-def _stall_start_s(unserved: Sequence[Operation], served_s: float, until_s: float, evidence: Evidence) -> float:
-    """Return since when a client has waited in vain. The idle time after the last response, `served_s`, is no stall."""
+def _outage_start_s(unserved: Sequence[Operation], served_s: float, until_s: float, evidence: Evidence) -> float:
+    """Return since when a client has waited in vain. Idle time after the last response, `served_s`, is no outage."""
     # A `put` that waits for a leader sends nothing. The bench's probes stand in for it, from the start of that wait.
     waits_s = evidence.derive(liveness.waits_before_probes)
     wanted_s = min(waits_s.get(op.client, op.invoked_s) for op in unserved)
@@ -187,25 +187,25 @@ def _has_overdue_request(majority: Majority, unserved: Sequence[Operation], due_
     return False
 
 
-def _has_slow_leader_disk(stalled: Majority, evidence: Evidence) -> bool:
-    """Return whether a leader's disk was slow at the end of the stall, which a system config can waive."""
-    leaders = leaders_between(evidence, stalled.since_s, stalled.until_s)
+def _has_slow_leader_disk(silent: Majority, evidence: Evidence) -> bool:
+    """Return whether a leader's disk was slow at the end of the outage, which a system config can waive."""
+    leaders = leaders_between(evidence, silent.since_s, silent.until_s)
     for period in cluster_fault_periods(evidence):
-        is_active = period.since_s < stalled.until_s <= period.until_s
+        is_active = period.since_s < silent.until_s <= period.until_s
         if is_active and isinstance(period.fault, SlowDisk) and period.target in leaders:
             return True
     return False
 
 
 def _writes_resumed_s(since_s: float, until_s: float, evidence: Evidence) -> float:
-    """Return the time of the interval's first acknowledged write if writes had stalled too, or else `since_s`."""
+    """Return the time of the interval's first acknowledged write if writes were unserved too, or else `since_s`."""
     writes = [op for op in evidence.history if op.request.access is Access.WRITE and op.completed_s > since_s]
     # The responses of the old leader can arrive just after the first read has failed.
     resumed_s = min(
         (op.completed_s for op in writes if op.ok and op.completed_s > since_s + RESPONSE_S), default=math.inf
     )
-    had_stalled = any(op.invoked_s < resumed_s - MIN_FAILOVER_S / 2 for op in writes)
-    return resumed_s if had_stalled and resumed_s <= until_s else since_s
+    were_unserved = any(op.invoked_s < resumed_s - MIN_FAILOVER_S / 2 for op in writes)
+    return resumed_s if were_unserved and resumed_s <= until_s else since_s
 
 
 def _was_tried(majority: Majority, unserved: Sequence[Operation], evidence: Evidence) -> bool:

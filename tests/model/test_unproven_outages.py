@@ -71,7 +71,7 @@ def test_an_expected_timeout_ends_its_fault_and_writes_nothing(run: RunExperimen
 @pytest.mark.timeout(0)  # Each of its many runs has a limit.
 @pytest.mark.parametrize("scale", [1, pytest.param(LONG, marks=pytest.mark.long)])
 @pytest.mark.parametrize(("bug", "verdict"), [(Bug.NEEDS_EVERY_NODE, Verdict.UNKNOWN), (None, Verdict.VALID)])
-def test_a_stall_until_the_heal_is_unknown(run: RunExperiment, bug: Bug | None, verdict: Verdict, scale: int) -> None:
+def test_an_outage_until_the_heal_is_unknown(run: RunExperiment, bug: Bug | None, verdict: Verdict, scale: int) -> None:
     shapes = st.sampled_from([shape for shape in STORES if shape is not Shape.ASYNCHRONOUS])
     designs = st.builds(
         lambda shape, nodes, hangs: Design(shape, nodes, bug, hangs=hangs), shapes, st.integers(3, 5), st.booleans()
@@ -94,7 +94,7 @@ def test_a_stall_until_the_heal_is_unknown(run: RunExperiment, bug: Bug | None, 
 @CONFIGS
 @pytest.mark.parametrize("hangs", [False, True])
 @pytest.mark.parametrize(("latency_ms", "verdict"), [(200, Verdict.VALID), (300, Verdict.UNKNOWN)])
-def test_a_stall_under_latency_is_unknown(
+def test_an_outage_under_latency_is_unknown(
     run: RunExperiment, fields: frozenset[str], hangs: bool, latency_ms: int, verdict: Verdict
 ) -> None:
     def script(cluster: Cluster) -> None:

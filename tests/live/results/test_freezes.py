@@ -9,29 +9,29 @@ from tests.forked import run_pytest
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
-STALLING_TEST = f"""
+FREEZING_TEST = f"""
 import os
 import subprocess
 
-from bench.core.timeline import BenchFailed, BenchStalled, select
+from bench.core.timeline import BenchFailed, BenchFroze, select
 
 STOP = "import os, signal, time; os.kill({{0}}, signal.SIGSTOP); time.sleep(6); os.kill({{0}}, signal.SIGCONT)"
 
 
-def test_stalled(cluster):
+def test_frozen(cluster):
     with cluster.run_clients():
         cluster.wait_for_writes()
         stopper = subprocess.Popen([{sys.executable!r}, "-c", STOP.format(os.getpid())])
         cluster.wait_until(lambda: stopper.poll() is not None, "the bench continues", timeout_s=5)
         cluster.wait_for_writes()
     cluster.recover()
-    assert any(stall.lasted_s > 5 for stall in select(cluster.timeline, BenchStalled))
+    assert any(freeze.lasted_s > 5 for freeze in select(cluster.timeline, BenchFroze))
     assert not any(select(cluster.timeline, BenchFailed))
 """
 
 
 @pytest.mark.long
-def test_a_stall_is_recorded_and_fails_nothing(tmp_path: Path) -> None:
-    (tmp_path / "test_stalled.py").write_text(STALLING_TEST)
+def test_a_freeze_is_recorded_and_fails_nothing(tmp_path: Path) -> None:
+    (tmp_path / "test_frozen.py").write_text(FREEZING_TEST)
     output = run_pytest(tmp_path, "--cluster-timeout-scale", "0.5").stdout
     assert "1 passed in" in output, output
