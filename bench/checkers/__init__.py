@@ -11,7 +11,8 @@ Safety (INVALID):
 
 Liveness (OUTAGE) and crashes (CRASH):
 
-* `liveness`, `majorities`: a healthy majority serves requests, and the cluster recovers from its faults.
+* `liveness`: a healthy majority serves requests, and the cluster recovers from its faults. `majorities` and `service`
+  say when that is due.
 * `views`: the nodes of a healthy cluster agree on its members and its leader.
 * `operators`: leadership transfers and membership changes succeed in an idle, healthy cluster.
 * `followers`: whether a follower refuses a request by design.
@@ -22,11 +23,12 @@ Confidence in a verdict:
 
 * `availability`, `fault_coverage`: enough operations succeeded, the faults had an effect, and the bench did not fail.
 * `client_errors`, `unrecorded`: whether a client error or another client's writes may explain a violation.
+* `unproven_outages`: no fault ended while a majority had been serving nothing for seconds.
 * `certainty`: whether a violation in an unfinished run is final.
 
 Diagnosis:
 
-* `notes`: the events around a violation.
+* `notes`: the events around a violation. `outage_messages` has the responses and the advice for an outage.
 * `suspects`: the state of the nodes that served it, and its failure signature.
 * `preconditions`: the events that another run needs to reproduce it.
 

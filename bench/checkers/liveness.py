@@ -6,40 +6,48 @@ after the deadline. `bench.cluster.recovery.service_probes` sends the requests t
 show an outage without clients.
 
 A small latency lengthens the deadline. A slow follower counts as down, and so does any node whose disk or links hang.
+`service` says when requests must be served, and `outage_messages` words the result.
 """
 
 import bisect
 import itertools
 import math
-import re
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
 from bench.checkers.availability import MAX_RETRY_DELAY_S, write_gaps
-from bench.checkers.followers import leaders_between
 from bench.checkers.majorities import ROUND_TRIPS, Majority, is_hung, majorities, small_latencies
-from bench.checkers.notes import causes_since_s, recent_faults, with_advice_on_copy, with_expected_advice
+from bench.checkers.notes import with_advice_on_copy
+from bench.checkers.outage_messages import (
+    describe_unchecked_periods,
+    headline,
+    verified_phrase,
+    with_responses_and_advice,
+)
+from bench.checkers.service import (
+    ACCESSES,
+    Interval,
+    gaps_between,
+    leader_at,
+    nodes_with_clients,
+    requests_of_kind,
+    waiting_since_s,
+    waits_before_probes,
+    without_slowdowns,
+)
 from bench.checkers.traces.leaderships import leaderships
 from bench.checkers.waivers import Outage, waive
-from bench.core.analysis.backoff import backoff_periods
-from bench.core.analysis.membership import Membership
-from bench.core.analysis.periods import Period, awake_between, cluster_fault_periods, disturbances, down_periods
-from bench.core.analysis.views import have_ignored_partition
-from bench.core.capabilities import NOT_LIVE
+from bench.core.analysis.periods import Period, awake_between, cluster_fault_periods, down_periods
 from bench.core.case import Settings
 from bench.core.evidence import Evidence
-from bench.core.expected import Expected
-from bench.core.operations import Access, Operation, Outcome
-from bench.core.text import phrases
+from bench.core.operations import Access, Operation
 from bench.core.timeline import (
-    BareMajority,
     BenchFroze,
     FaultEnded,
     Probed,
     Ready,
-    RecoveryBegan,
     RecoveryFailure,
     RecoveryFinished,
     RecoveryOutcome,
@@ -48,11 +56,9 @@ from bench.core.timeline import (
     Status,
     Stopped,
 )
-from bench.core.verdict import CheckResult, Remedy, Verdict, cite, passed
-from bench.core.violation import FailureSignature
-from faults.kinds import KINDS, Bandwidth, Delay, SlowDisk, Toxic
-from faults.links import CLIENT
-from faults.phrases import counted, in_term, listed
+from bench.core.verdict import CheckResult, Verdict, cite, passed
+from bench.core.violation import SPLIT_VIEWS, FailureSignature
+from faults.phrases import counted, listed
 
 CHECK = "healthy_majority_is_available"
 RECOVERY = "service_recovers"
@@ -71,19 +77,6 @@ FREEZE_SHARE = 0.2
 """The fraction by which each freeze of the bench extends the deadline, to allow for an election."""
 PROOF_DEADLINES = 1.5
 """How long the probes need to prove an outage even if they start late, in deadlines."""
-MAX_RESPONSES = 4
-NEEDS_PAUSED_NODE = 'if writes need the paused nodes by design, add to the system config: unsupported = ["pause"]'
-SLOW_ELECTION = (
-    "the deadline for a failover is {:g} s; if the system's election timeout is about that long, shorten it, "
-    "or raise timeout_scale in the system config"
-)
-DURATION = re.compile(r" after [\d.]+ s")
-"""The part of an error that differs between otherwise equal responses."""
-LIMIT_MARGIN = 1.2
-"""A suggested `outage` limit is this much longer than the outage, because the next one may last a little longer."""
-LIMIT_STEP_S = 10
-ACCESSES = (Access.WRITE, Access.LINEARIZABLE_READ)
-"""The kinds of request that must make progress."""
 OUTAGES_OF_RECOVERY: dict[RecoveryOutcome | None, tuple[str, str]] = {
     RecoveryOutcome.SERVED_AFTER_LONGER_WAIT: ("late", "{recovered} only after {seconds} s of the recovery phase"),
     RecoveryOutcome.SERVED_AFTER_RESTART: (
@@ -99,8 +92,6 @@ OUTAGES_OF_RECOVERY: dict[RecoveryOutcome | None, tuple[str, str]] = {
 }
 """The kind of outage and its phrase, for each outcome of a failed recovery that is an outage."""
 WITHOUT_SOME_NODES = ("never", "{recovered} only without some nodes")
-SPLIT_VIEWS = FailureSignature("split views")
-Interval = tuple[float, float]
 
 
 class _Attempt(NamedTuple):
@@ -136,7 +127,7 @@ def healthy_majority_is_available(evidence: Evidence) -> list[CheckResult]:
     else:
         why_skipped = f"it needs a majority that stays healthy and under load for {deadline_s:g} s"
     otherwise = passed(CHECK, examined_s > 0 and not suspected, reason, why_skipped)
-    otherwise = replace(otherwise, details=_describe_unchecked_periods(evidence))
+    otherwise = replace(otherwise, details=describe_unchecked_periods(evidence))
 
     results = [first_unwaived(alike, evidence, otherwise) for alike in _group_by_rule(outages, evidence)]
     waived = tuple(waiver for result in results for waiver in result.waived)
@@ -181,7 +172,7 @@ def _find_outages(evidence: Evidence, *, is_traced: bool) -> tuple[list[Outage |
     for majority in majorities(evidence):
         if _awake_s(majority, evidence) <= deadline_s:
             continue
-        parts = _without_slowdowns(majority, evidence, evidence.derive(_idle_intervals))
+        parts = without_slowdowns(majority, evidence, evidence.derive(_idle_intervals))
         loaded = [part for part in parts if _awake_s(part, evidence) > deadline_s]
         if is_traced:
             suspected += _find_leaderless(majority, evidence)
@@ -240,7 +231,7 @@ def service_recovers(evidence: Evidence) -> CheckResult:
             unproven.append(ended.failure)
         elif ended.outcome in (*OUTAGES_OF_RECOVERY, RecoveryOutcome.SERVED_WITHOUT_DAMAGED_NODES):
             outages.append(_outage_of_recovery(ended, ended.failure, evidence))
-    reason = f"the healed cluster {_verified_phrase(evidence)} within {max(in_time_s, default=0):.1f} s"
+    reason = f"the healed cluster {verified_phrase(evidence)} within {max(in_time_s, default=0):.1f} s"
     otherwise = passed(RECOVERY, len(in_time_s), reason, "it needs a complete recovery phase with all nodes")
     if unproven:
         failure = unproven[0]
@@ -250,18 +241,6 @@ def service_recovers(evidence: Evidence) -> CheckResult:
             RECOVERY, Verdict.ERROR, f"{reason}; {advice}", at_s=failure.at_s, details=failure.details
         )
     return first_unwaived(outages, evidence, otherwise)
-
-
-def _verified_phrase(evidence: Evidence) -> str:
-    """Return what the recovery phases verified, as in "served, and agreed on its members and its leader"."""
-    lacks = {need for began in evidence.records(RecoveryBegan) for need in began.lacks}
-    if have_ignored_partition(evidence):
-        lacks.add("members")
-    compared = [f"its {part}" for part in ("members", "leader") if part not in lacks]
-    phrases = [] if "workload" in lacks else ["served"]
-    if compared:
-        phrases.append(f"agreed on {listed(compared)}")
-    return ", and ".join(phrases) or "was `ready` (by default, only an open port)"
 
 
 def _is_proven_by_requests(ended: RecoveryFinished, failure: RecoveryFailure, evidence: Evidence) -> bool:
@@ -312,125 +291,12 @@ def first_unwaived(outages: Iterable[Outage], evidence: Evidence, otherwise: Che
             waived.append(waiver)
         else:
             unwaived.append(outage)
-    first = _with_responses_and_advice(unwaived[0], evidence) if unwaived else otherwise
+    first = with_responses_and_advice(unwaived[0], evidence) if unwaived else otherwise
     later_s = sorted({round(outage.since_s) for outage in unwaived if outage.since_s > unwaived[0].due_s})
     notes = first.notes
     if later_s:
         notes = (f"further outages began at {', '.join(map(str, later_s))} s", *notes)
     return replace(first, notes=notes, waived=tuple(waived))
-
-
-def _likely_causes(outage: Outage, evidence: Evidence) -> list[Period]:
-    """Return the faults during or just before the outage, likeliest cause first. Omits simulator-only faults."""
-    small = small_latencies(evidence)
-    earliest_s = causes_since_s(outage.result, evidence)
-    # Rounds isolate or kill other nodes to test one node, so prefer the stuck node's own fault, even if it ended.
-    of_stuck_nodes = recent_faults(evidence, outage.result.nodes, outage.since_s, outage.due_s)
-    own = [period for period in of_stuck_nodes if period.kind not in ("cut", "kill") and period.until_s >= earliest_s]
-
-    def unlikeliness(period: Period) -> tuple[bool, ...]:
-        is_minor = period in small or period.is_instant
-        was_over = period.until_s < outage.due_s
-        return is_minor, period not in own, was_over, period.kind == "cut"
-
-    of_all_nodes = recent_faults(evidence, (), outage.since_s, outage.due_s)
-    return sorted((period for period in of_all_nodes if period.kind not in NOT_LIVE), key=unlikeliness)
-
-
-def _has_failed_on_bare_majority(outage: Outage, evidence: Evidence) -> bool:
-    """Return whether the recovery phase paused nodes before the outage's deadline, and then no write succeeded."""
-    written_s = [op.invoked_s for op in evidence.history if op.ok and op.request.access is Access.WRITE]
-    pauses = (bare for bare in evidence.records(BareMajority) if outage.since_s <= bare.since_s <= outage.due_s)
-    return any(not any(bare.since_s <= at_s < bare.at_s for at_s in written_s) for bare in pauses)
-
-
-def _with_responses_and_advice(outage: Outage, evidence: Evidence) -> CheckResult:
-    """Return the outage's result with the nodes' responses and, where safe, how to tolerate it in the system config."""
-    causes = _likely_causes(outage, evidence)
-    result = _with_responses(outage, evidence)
-    if _awaits_election(outage, evidence):
-        result = replace(result, advice=(SLOW_ELECTION.format(evidence.settings.deadline_s),))
-    ended_s = outage.since_s + outage.lasted_s
-    is_undecided = evidence.guarantees.get("by_design") != "nothing-else"
-    if math.isinf(ended_s) and is_undecided and _has_failed_on_bare_majority(outage, evidence):
-        return replace(result, advice=(*result.advice, NEEDS_PAUSED_NODE))
-    if math.isinf(ended_s) or _needed_restart(outage.since_s, ended_s, evidence):
-        return result  # An entry for an outage without an end would hide real bugs.
-    if healed := [cause for cause in causes if outage.due_s <= cause.until_s <= ended_s]:
-        causes = healed  # A larger timeout scale would only wait for the heal.
-        result = replace(result, notes=("it ended only after a fault was healed",))
-        if not isinstance(healed[0].fault, SlowDisk):  # Many systems wait for a disk by design.
-            return result  # The cluster may never have recovered, and a limit would only be the length of that fault.
-    elif any(outage.due_s < period.since_s < ended_s for period in cluster_fault_periods(evidence)):
-        result = replace(result, notes=("it ended only after a further fault had begun",))
-    else:
-        result = replace(result, notes=(*result.notes, "it ended by itself"), remedies=(Remedy.TIMEOUT_SCALE,))
-    limit_s = LIMIT_STEP_S * math.ceil(LIMIT_MARGIN * outage.lasted_s / LIMIT_STEP_S)
-    return with_expected_advice(result, evidence, Expected(outage=limit_s, fault=causes[0].kind if causes else ""))
-
-
-def _needed_restart(since_s: float, ended_s: float, evidence: Evidence) -> bool:
-    """Return whether an outage lasted into a recovery phase that got the cluster to serve only by restarting it."""
-    during = (ended for ended in evidence.records(RecoveryFinished) if since_s <= ended.since_s <= ended_s)
-    return any(ended.outcome is RecoveryOutcome.SERVED_AFTER_RESTART for ended in during)
-
-
-def _awaits_election(outage: Outage, evidence: Evidence) -> bool:
-    """Return whether the majority of a configured system had lost its leader, and had no new one in time."""
-    if outage.result.check != CHECK or any(evidence.traces.values()):
-        return False
-    last_leader = _leader_at(outage.due_s, evidence)
-    if last_leader is None or last_leader in outage.result.nodes:
-        return False
-    return leaders_between(evidence, outage.due_s, outage.due_s).isdisjoint(outage.result.nodes)
-
-
-def _with_responses(outage: Outage, evidence: Evidence) -> CheckResult:
-    """Return the outage's result with each node's responses, beginning with the node that should have served."""
-    result = outage.result
-    requests: dict[str, list[Operation]] = defaultdict(list)
-    redirects = Counter[str | None]()
-    for op in evidence.history:
-        if outage.since_s <= op.invoked_s <= outage.due_s:
-            requests[op.node].append(op)
-            redirects[op.response.redirect_to] += 1
-    leaders = leaders_between(evidence, outage.due_s, outage.due_s)
-
-    failing = {node for node, sent in requests.items() if not all(op.is_final for op in sent)}
-
-    def blame(node: str) -> tuple[int, ...]:
-        # A follower's refusals are ordinary. A node that leaves a request in doubt has tried to serve it.
-        has_tried = any(op.outcome is Outcome.UNKNOWN for op in requests.get(node, ()))
-        return node in result.nodes, node in failing, node in leaders, redirects[node], has_tried
-
-    ranked = sorted(sorted(requests), key=blame, reverse=True)
-    if not ranked:
-        return result
-    first, *others = (_describe_responses(requests[node], outage.due_s, evidence) for node in ranked)
-    if result.signature == SPLIT_VIEWS or ranked[0] not in failing:
-        details = (*result.details, *first)  # The statuses show this outage, and the responses do not.
-    else:
-        details = (*first, *result.details)
-    nodes = tuple(sorted(result.nodes, key=blame, reverse=True))
-    return replace(result, nodes=nodes, details=(*details, *itertools.chain(*others)))
-
-
-def _describe_responses(requests: Sequence[Operation], due_s: float, evidence: Evidence) -> list[str]:
-    """Return report lines with one node's last role and its most common responses, the failures first."""
-    node = requests[0].node
-    statuses = [status for status in evidence.records(Status) if status.node == node and status.at_s <= due_s]
-    role = ""
-    if statuses and statuses[-1].role != "Unknown":
-        role = f" (last seen as {statuses[-1].role}{in_term(statuses[-1].term)})"
-    failures = Counter[str]()
-    successes = Counter[str]()
-    for op in requests:
-        if op.is_final:
-            successes[f"{op.request.function}: ok"] += 1
-        else:
-            failures[f"{op.request.function}: {DURATION.sub('', phrases.error(op.response))}"] += 1
-    responses = [*failures.most_common(), *successes.most_common()][:MAX_RESPONSES]
-    return [f"requests to {node}{role} until the deadline", *(f"{count:7} x {text}" for text, count in responses)]
 
 
 def recovery_deadline_s(settings: Settings) -> float:
@@ -492,79 +358,6 @@ def _due_s(since_s: float, evidence: Evidence) -> float:
     return due_s
 
 
-def slowdowns(evidence: Evidence) -> list[Period]:
-    """Return the periods of the faults under which a correct leader's responses may not reach its clients in time."""
-    small = evidence.derive(small_latencies)
-    periods = [period for period in backoff_periods(evidence.timeline) if CLIENT in period.nodes]
-    for period in cluster_fault_periods(evidence):
-        slows = KINDS[period.kind].slows and not is_hung(period, evidence.settings)
-        if period not in small and (slows or CLIENT in period.nodes):
-            periods.append(period)
-    return periods
-
-
-def _slowed_intervals(majority: Majority, evidence: Evidence) -> Iterator[Interval]:
-    """Yield the parts of the majority's interval in which a fault may have delayed responses to clients."""
-    for period in evidence.derive(slowdowns):
-        since_s = max(period.since_s, majority.since_s)
-        until_s = min(period.until_s + period.lingers_s, majority.until_s)
-        if since_s > until_s:
-            continue
-        slowed = set(period.nodes) - majority.nodes
-        is_latency = isinstance(period.fault, Delay | Bandwidth | SlowDisk | Toxic) and CLIENT not in slowed
-        if not (is_latency and _are_followers(slowed, since_s, until_s, evidence)):
-            yield since_s, until_s
-
-
-def _are_followers(nodes: set[str], since_s: float, until_s: float, evidence: Evidence) -> bool:
-    """Return whether `nodes` were all followers throughout the interval. False if no single leader is known."""
-    if any(evidence.records(ShardsFound)) or _leader_at(until_s, evidence) is None:
-        return False
-    traced = (led.node for led in leaderships(evidence) if led.since_s <= until_s and since_s <= led.until_s)
-    return nodes.isdisjoint(leaders_between(evidence, since_s, until_s).union(traced))
-
-
-def _describe_unchecked_periods(evidence: Evidence) -> tuple[str, ...]:
-    """Return a line for each slowdown that suspended the liveness check for long enough to hide an outage."""
-    periods = evidence.derive(slowdowns)
-    due = list(service_periods(evidence)) if periods else []
-    lines = []
-    for period in periods:
-        until_s = min(period.until_s, evidence.end_s)
-        overlaps_s = (min(part.until_s, until_s) - max(part.since_s, period.since_s) for part in due)
-        lasted_s = until_s - period.since_s - sum(overlap_s for overlap_s in overlaps_s if overlap_s > 0)
-        if lasted_s > evidence.settings.deadline_s:
-            interval = f"for {lasted_s:.1f} s from {period.since_s:.4f}"
-            lines.append(f"liveness was not checked {interval}, while a node or link was {period.state}")
-    return tuple(dict.fromkeys(lines))
-
-
-def service_periods(evidence: Evidence) -> Iterator[Majority]:
-    """Yield the intervals in which a healthy majority must serve the requests that it gets."""
-    for majority in majorities(evidence):
-        yield from _without_slowdowns(majority, evidence)
-
-
-def _without_slowdowns(majority: Majority, evidence: Evidence, idle: Iterable[Interval] = ()) -> Iterator[Majority]:
-    """Yield the parts of the majority's interval in which no fault delayed responses and clients were not `idle`."""
-    excluded = [*_slowed_intervals(majority, evidence), *idle]
-    for since_s, until_s in gaps_between(excluded, majority.since_s, majority.until_s):
-        yield Majority(since_s, until_s, majority.nodes)
-
-
-def gaps_between(intervals: Iterable[Interval], since_s: float, until_s: float = math.inf) -> Iterator[Interval]:
-    """Yield the parts of the time from `since_s` to `until_s` that none of the `intervals` covers."""
-    for began_s, ended_s in sorted([*intervals, (until_s, math.inf)]):
-        if since_s < began_s:
-            yield since_s, began_s
-        since_s = max(since_s, ended_s)
-
-
-def waits_before_probes(evidence: Evidence) -> dict[int, float]:
-    """Map each probe's client to the start of the call that it stands in for, such as a `put` that awaits a leader."""
-    return {probed.client: probed.since_s for probed in evidence.records(Probed) if probed.since_s is not None}
-
-
 def _max_pause_s(settings: Settings) -> float:
     return max(MAX_RETRY_DELAY_S, IDLE_SHARE * settings.deadline_s)
 
@@ -604,7 +397,8 @@ def _find_unserved(majority: Majority, kind: Access, shard_key: str, evidence: E
         overdue = _overdue_requests(streak, _due_s(interval.since_s, evidence), interval.until_s, long_wait_s)
         if not overdue:  # Latency or a frozen bench has extended the deadline.
             continue
-        if overdue.keys() != nodes:  # The node that was not tried may have been a working leader.
+        # A proof trusts no status, unlike `unproven_outages`: a node that was not tried may have been a working leader.
+        if overdue.keys() != nodes:
             yield None
             continue
         problem = f"served none of {counted(len(streak), kind.value)}"
@@ -614,27 +408,11 @@ def _find_unserved(majority: Majority, kind: Access, shard_key: str, evidence: E
         yield _outage(interval, f"no {kind.value}s", problem, evidence, cited, has_ended=math.isfinite(ended_s))
 
 
-def requests_of_kind(kind: Access, shard_key: str, evidence: Evidence) -> list[Operation]:
-    """Return the operations of this kind. With `shard_key`, return only those of that key."""
-    operations = [op for op in evidence.history if op.request.access is kind]
-    if shard_key:
-        return [op for op in operations if shard_key in op.request.objects]
-    return operations
-
-
-def nodes_with_clients(majority: Majority, evidence: Evidence) -> frozenset[str]:
-    """Return the majority without the nodes that no client connects to, such as arbiters."""
-    return majority.nodes - {start.node for start in evidence.records(Started) if not start.has_clients}
-
-
 def _time_without_service(streak: Sequence[_Attempt], served_s: Sequence[float], evidence: Evidence) -> Interval:
     """Return since when the streak's clients have waited, and when the next request was served, or infinity."""
-    # A `put` that waits for a leader sends nothing. The bench's probes stand in for it, from the start of that wait.
-    waits_s = evidence.derive(waits_before_probes)
-    since_s = min(waits_s.get(attempt.operation.client, attempt.at_s) for attempt in streak)
     position = bisect.bisect(served_s, streak[0].at_s)
-    if position > 0:  # Another client may have been served during that wait.
-        since_s = max(since_s, served_s[position - 1])
+    unserved = ((attempt.operation.client, attempt.at_s) for attempt in streak)
+    since_s = waiting_since_s(unserved, served_s[position - 1] if position else -math.inf, evidence)
     return since_s, served_s[position] if position < len(served_s) else math.inf
 
 
@@ -709,17 +487,14 @@ def _outage(
     since_s = majority.since_s
     due_s = _due_s(since_s, evidence)
     lasted_s = _awake_s(majority, evidence)
-    state = "were up and connected" if len(nodes) > 1 else "was up"
-    if returned := _returned_nodes(majority, due_s, evidence):
-        state += f" (by the deadline, {listed(returned)} too)"
-    reason = f"{', '.join(nodes)} {state}, but {problem} for {lasted_s:.1f} s from {since_s:.4f}"
+    reason = headline(majority, problem, due_s, evidence)
     active = _active_throughout(since_s, due_s, evidence)
     faults = sorted({period.kind for period in active})
     rule = f"{kind} during {listed(faults)}" if faults else kind
     signature = FailureSignature(kind)
     hang_end_s = -math.inf
-    for period in active:
-        if is_hung(period, evidence.settings) and period.target == _leader_at(period.since_s, evidence):
+    for period in active:  # Only a hung disk counts: under a slow one, `service_periods` demands nothing.
+        if is_hung(period, evidence.settings) and period.target == leader_at(period.since_s, evidence):
             rule = "the leader's disk hung"
             signature = FailureSignature(kind, f"while {rule}")
             reason += f", while the disk of the leader {period.target} hung"
@@ -730,14 +505,6 @@ def _outage(
     result = replace(result, nodes=nodes, since_s=since_s, until_s=majority.until_s, operations=cite(failed))
     is_during_hang = since_s + lasted_s <= hang_end_s + evidence.settings.deadline_s
     return Outage(result, lasted_s if has_ended else math.inf, is_leader_disk_hang=is_during_hang)
-
-
-def _returned_nodes(majority: Majority, at_s: float, evidence: Evidence) -> list[str]:
-    """Return the members that were free of faults at this time, but not throughout the majority's interval."""
-    periods = (period for period in evidence.derive(disturbances) if period.overlaps(at_s, at_s))
-    disturbed = {node for period in periods for node in period.nodes}
-    started = {start.node for start in evidence.records(Started) if start.at_s <= at_s}
-    return sorted(started.intersection(Membership.of(evidence).members) - majority.nodes - disturbed)
 
 
 def _leader_hang_end_s(hang: Period, majority: Majority, evidence: Evidence) -> float:
@@ -758,11 +525,3 @@ def _active_throughout(since_s: float, due_s: float, evidence: Evidence) -> list
         for period in cluster_fault_periods(evidence)
         if period.since_s <= halfway_s and due_s <= period.until_s + period.lingers_s and period not in small
     ]
-
-
-def _leader_at(at_s: float, evidence: Evidence) -> str | None:
-    """Return the node that had last reported itself leader by then, in a trace or a status, or None if none had."""
-    reports = [(leadership.since_s, leadership.node) for leadership in leaderships(evidence)]
-    reports += [(status.at_s, status.node) for status in evidence.records(Status) if status.role == "Leader"]
-    earlier = [node for reported_s, node in sorted(reports) if reported_s <= at_s]
-    return earlier[-1] if earlier else None

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import product
 
-from bench.checkers import liveness
+from bench.checkers import liveness, service
 from bench.checkers.followers import leaders_between
 from bench.checkers.majorities import Majority, majorities
 from bench.checkers.waivers import Outage, waive
@@ -65,14 +65,14 @@ def _unproven_outages(evidence: Evidence) -> Iterator[Outage]:
             if not majority.since_s < until_s <= majority.until_s:
                 continue
             during = Majority(max(majority.since_s, healed.since_s), until_s, majority.nodes)
-            for access, key in product(liveness.ACCESSES, ("", *shard_keys)):
+            for access, key in product(service.ACCESSES, ("", *shard_keys)):
                 if outage := _outage_until_heal(during, access, key, evidence):
                     yield outage
 
 
 def _connected_majorities(evidence: Evidence) -> list[Majority]:
     """Return the majorities that the run would have had without its slow links and disks."""
-    slow = [period.fault for period in evidence.derive(liveness.slowdowns)]
+    slow = [period.fault for period in evidence.derive(service.slowdowns)]
     timeline = (record for record in evidence.timeline if not (isinstance(record, FaultBegan) and record.fault in slow))
     return list(majorities(replace(evidence, timeline=tuple(timeline))))
 
@@ -85,7 +85,7 @@ def _outage_until_heal(majority: Majority, access: Access, shard_key: str, evide
         return None
     silent = majority._replace(since_s=_outage_start_s(unserved, served_s, until_s, evidence))
 
-    slow = [period for period in evidence.derive(liveness.slowdowns) if period.overlaps(silent.since_s, until_s)]
+    slow = [period for period in evidence.derive(service.slowdowns) if period.overlaps(silent.since_s, until_s)]
     if any(_blocks_clients(period, majority) for period in slow):
         return None  # The requests may not have arrived.
 
@@ -130,7 +130,7 @@ def _requests_since_last_served(
     """
     served_s = majority.since_s
     sent = []
-    for op in liveness.requests_of_kind(access, shard_key, evidence):
+    for op in service.requests_of_kind(access, shard_key, evidence):
         if op.invoked_s >= majority.until_s:
             continue
         sent.append(op)
@@ -141,10 +141,7 @@ def _requests_since_last_served(
 
 def _outage_start_s(unserved: Sequence[Operation], served_s: float, until_s: float, evidence: Evidence) -> float:
     """Return since when a client has waited in vain. Idle time after the last response, `served_s`, is no outage."""
-    # A `put` that waits for a leader sends nothing. The bench's probes stand in for it, from the start of that wait.
-    waits_s = evidence.derive(liveness.waits_before_probes)
-    wanted_s = min(waits_s.get(op.client, op.invoked_s) for op in unserved)
-    since_s = max(served_s, wanted_s)
+    since_s = service.waiting_since_s(((op.client, op.invoked_s) for op in unserved), served_s, evidence)
     if unserved[0].request.access is Access.WRITE:
         return since_s
     # A test often heals as soon as the new leader acknowledges a write, before a reader has tried again.
@@ -188,7 +185,10 @@ def _has_overdue_request(majority: Majority, unserved: Sequence[Operation], due_
 
 
 def _has_slow_leader_disk(silent: Majority, evidence: Evidence) -> bool:
-    """Return whether a leader's disk was slow at the end of the outage, which a system config can waive."""
+    """Return whether a leader's disk was slow at the end of the outage, which a system config can waive.
+
+    `liveness` asks only for a hung disk, because it does not examine the time under a slow one. This check does.
+    """
     leaders = leaders_between(evidence, silent.since_s, silent.until_s)
     for period in cluster_fault_periods(evidence):
         is_active = period.since_s < silent.until_s <= period.until_s
@@ -209,7 +209,10 @@ def _writes_resumed_s(since_s: float, until_s: float, evidence: Evidence) -> flo
 
 
 def _was_tried(majority: Majority, unserved: Sequence[Operation], evidence: Evidence) -> bool:
-    """Return whether the majority's leader, or else each of its nodes, left a request of its interval unserved."""
+    """Return whether the majority's leader, or else each of its nodes, left a request of its interval unserved.
+
+    `liveness` needs every node for its proof. Here a silent leader suffices, because UNKNOWN only withholds a pass.
+    """
     tried = set()
     for op in unserved:
         latest_s = majority.until_s
@@ -220,7 +223,7 @@ def _was_tried(majority: Majority, unserved: Sequence[Operation], evidence: Evid
     if leaders and not any(evidence.records(ShardsFound)):
         return tried >= majority.nodes & leaders_between(evidence, majority.since_s, majority.until_s)
     # Without one known leader, any node that was not tried may be the one that serves.
-    return tried >= liveness.nodes_with_clients(majority, evidence)
+    return tried >= service.nodes_with_clients(majority, evidence)
 
 
 def _remedy(slow: Sequence[Period], rivals: Sequence[str], evidence: Evidence) -> str:

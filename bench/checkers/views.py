@@ -9,7 +9,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from bench.checkers import liveness
-from bench.checkers.liveness import Interval, first_unwaived, gaps_between, healed_s, recovery_deadline_s
+from bench.checkers.liveness import first_unwaived, healed_s, recovery_deadline_s
+from bench.checkers.service import Interval, gaps_between
 from bench.checkers.waivers import Outage
 from bench.core.analysis import views
 from bench.core.analysis.backoff import backoff_periods
@@ -19,6 +20,7 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Access
 from bench.core.timeline import BenchFroze, Ready, RecoveryBegan, ViewsPolled
 from bench.core.verdict import CheckResult, Verdict
+from bench.core.violation import SPLIT_VIEWS
 
 CHECK = "views_converge"
 
@@ -83,7 +85,7 @@ def _outages(evidence: Evidence, ready: Ready, calm_since_s: float, calm_until_s
         reason = f"with no fault active, the views differed for {until_s - since_s:.1f} s: {views.summary(found)}"
         nodes = tuple(dict.fromkeys(node for disagreement in found for node in disagreement.nodes))
         result = CheckResult(CHECK, Verdict.OUTAGE, reason, due_s, views.describe_disagreements(known, membership))
-        result = replace(result, nodes=nodes, since_s=since_s, until_s=until_s, signature=liveness.SPLIT_VIEWS)
+        result = replace(result, nodes=nodes, since_s=since_s, until_s=until_s, signature=SPLIT_VIEWS)
         yield Outage(result, agreed_s - since_s)
 
 

@@ -54,6 +54,9 @@ class FailureSignature(NamedTuple):
         return f"{self.symptom} after {self.faults[0]}" if self.faults else self.symptom
 
 
+SPLIT_VIEWS = FailureSignature("split views")
+
+
 def _parse_name(name: str) -> tuple[str, set[str]]:
     """Split a signature's name, as `--ignore` takes it, into the symptom with its place, and the kinds of faults."""
     match = re.fullmatch(r"(.+) after (\w+)", name) or re.fullmatch(r"(.+) \(faults: ([\w, ]+)\)", name)

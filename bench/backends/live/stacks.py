@@ -8,7 +8,8 @@ from functools import partial
 from bench.backends.live.node import LiveNode
 from bench.backends.live.processes import LiveProcesses
 from bench.backends.live.state import LiveState
-from bench.checkers.liveness import ACCESSES, healthy_majority_is_available
+from bench.checkers.liveness import healthy_majority_is_available
+from bench.checkers.service import ACCESSES
 from bench.cluster.backend.protocol import Stacks
 from bench.core.timeline import DumpReason, StacksDumped, select
 from bench.core.verdict import Verdict
