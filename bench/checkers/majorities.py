@@ -17,11 +17,11 @@ from typing import NamedTuple
 
 from bench.core.analysis.backoff import backoff_periods
 from bench.core.analysis.membership import Membership
-from bench.core.analysis.periods import DECIMALS, Period, after_awake, disturbances, fault_periods, periods_of
+from bench.core.analysis.periods import DECIMALS, Period, after_awake, disturbances, fault_periods
 from bench.core.case import Settings
 from bench.core.evidence import Evidence
 from bench.core.timeline import Exited, FileDamaged, Ready, ShutDown, Started, Status
-from faults.kinds import Cut, Delay, FailedFsync, FullDisk, Move, SlowDisk, Target, Toxic
+from faults.kinds import Cut, Delay, Move, Target, Toxic
 from faults.links import Link
 
 Nodes = frozenset[str]
@@ -125,7 +125,7 @@ def is_hung(period: Period, settings: Settings) -> bool:
         return period.fault.blocks_for(hung_after_s(settings))
     if isinstance(period.fault, Delay):
         return (period.fault.latency_ms - period.fault.jitter_ms) / 1000 >= hung_after_s(settings)
-    return isinstance(period.fault, SlowDisk) and period.delay_s >= hung_after_s(settings)
+    return period.facts.is_latency and period.delay_s >= hung_after_s(settings)
 
 
 def unreachable_peers(node: str, active: Iterable[Period], settings: Settings) -> set[str]:
@@ -137,7 +137,7 @@ def unreachable_peers(node: str, active: Iterable[Period], settings: Settings) -
 
 def _is_latency(period: Period) -> bool:
     fault = period.fault
-    return fault.only_delays if isinstance(fault, Toxic) else isinstance(fault, Delay | SlowDisk)
+    return fault.only_delays if isinstance(fault, Toxic) else period.facts.is_latency
 
 
 def _health_changes(evidence: Evidence) -> Iterator[HealthChange]:
@@ -218,8 +218,9 @@ def _exits(evidence: Evidence) -> Iterator[Period]:
         alive_s = [record.at_s for record in signs_of_life if record.node == exited.node]
         alive_s += [record["at_s"] for record in evidence.traces.get(exited.node, ())]
         alive_s += [op.invoked_s for op in evidence.history if op.ok and op.node == exited.node]
-        disk_faults = periods_of(evidence, FailedFsync, FullDisk, node=exited.node)  # They hit only a live process.
-        alive_s += [period.since_s for period in disk_faults if not period.has_missed]
+        own = (period for period in fault_periods(evidence.timeline) if period.target == exited.node)
+        disk_errors = (period for period in own if period.facts.halts and period.facts.needs_interceptor)
+        alive_s += [period.since_s for period in disk_errors if not period.has_missed]  # They hit only a live process.
         alive_s += [0.0, exited.at_s - DYING_S * evidence.settings.wait_factor]
         yield Period(max(at_s for at_s in alive_s if at_s <= exited.at_s), exited.at_s, exited.node)
 

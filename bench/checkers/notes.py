@@ -14,7 +14,6 @@ from bench.core.analysis.periods import (
     Period,
     cluster_fault_periods,
     last_correct_s,
-    periods_of,
     with_permanent_strands,
 )
 from bench.core.evidence import Evidence
@@ -46,7 +45,7 @@ from bench.core.verdict import (
     distinct_violations,
     first_violation,
 )
-from faults.kinds import Cut, DamagedFile, DiskLoss, Stop
+from faults.kinds import Cut, Stop
 from faults.links import Mode
 from faults.phrases import listed
 
@@ -258,7 +257,8 @@ def _known_behaviour_notes(result: CheckResult, evidence: Evidence) -> Iterator[
 
 def _node_notes(result: CheckResult, evidence: Evidence, since_s: float, at_s: float) -> Iterator[str]:
     """Yield notes on what the system may not have to tolerate: lost or corrupt files, an eviction, a port conflict."""
-    damaged = {str(period.target) for period in periods_of(evidence, DiskLoss, DamagedFile) if period.since_s <= at_s}
+    begun = (period for period in cluster_fault_periods(evidence) if period.since_s <= at_s)
+    damaged = {str(period.target) for period in begun if period.facts.damages_files}
     if damaged:
         yield f"the bench had damaged the files of {listed(sorted(damaged))}; Raft assumes that synced data survives"
     lines = [logged for logged in evidence.records(Logged) if not logged.panic]

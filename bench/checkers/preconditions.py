@@ -22,7 +22,7 @@ from bench.core.steps import Heal, Inject, Restart
 from bench.core.timeline import RecoveryBegan, ShardsFound, Started
 from bench.core.verdict import CheckResult, Verdict, signature
 from bench.core.violation import Precondition, Requests, StoredViolation
-from faults.kinds import FailedFsync, FullDisk, Pause, Stop
+from faults.kinds import Stop
 
 LOADS: dict[str, Requests] = {
     "no writes": "write load",
@@ -183,7 +183,7 @@ def _is_isolated(node: str, at_s: float, evidence: Evidence) -> bool:
     active = [period for period in evidence.derive(disturbances) if period.overlaps(at_s, at_s)]
     if any(period.target == node and period.fault is None for period in active):
         return False
-    halted = {period.target for period in active if isinstance(period.fault, Pause | FailedFsync | FullDisk | None)}
+    halted = {period.target for period in active if period.fault is None or period.facts.halts}
     unreachable = unreachable_peers(node, active, evidence.settings)
     members = {start.node for start in evidence.records(Started)}.difference(evidence.spares)
     return node in halted or 2 * len(members - halted - unreachable) <= len(members)

@@ -19,7 +19,6 @@ from bench.core.timeline import (
     Started,
     Status,
 )
-from faults.kinds import KINDS, Bandwidth, Delay, SlowDisk, Toxic
 from faults.links import CLIENT
 
 ACCESSES = (Access.WRITE, Access.LINEARIZABLE_READ)
@@ -45,7 +44,7 @@ def slowdowns(evidence: Evidence) -> list[Period]:
     small = evidence.derive(small_latencies)
     periods = [period for period in backoff_periods(evidence.timeline) if CLIENT in period.nodes]
     for period in cluster_fault_periods(evidence):
-        slows = KINDS[period.kind].slows and not is_hung(period, evidence.settings)
+        slows = period.facts.slows and not is_hung(period, evidence.settings)
         if period not in small and (slows or CLIENT in period.nodes):
             periods.append(period)
     return periods
@@ -59,8 +58,7 @@ def _slowed_intervals(majority: Majority, evidence: Evidence) -> Iterator[Interv
         if since_s > until_s:
             continue
         slowed = set(period.nodes) - majority.nodes
-        is_latency = isinstance(period.fault, Delay | Bandwidth | SlowDisk | Toxic) and CLIENT not in slowed
-        if not (is_latency and _are_followers(slowed, since_s, until_s, evidence)):
+        if period.facts.disrupts or CLIENT in slowed or not _are_followers(slowed, since_s, until_s, evidence):
             yield since_s, until_s
 
 

@@ -18,7 +18,7 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Join
 from bench.core.timeline import FaultBegan, Record, Started, StateDigest, Status
 from bench.core.verdict import Anomaly, CheckResult, Verdict, passed
-from faults.kinds import DamagedFile, DiskLoss
+from faults.kinds import KINDS
 from faults.phrases import counted, in_term
 
 CHECK = "statuses_are_consistent"
@@ -117,7 +117,7 @@ def _terms_never_decrease(evidence: Evidence) -> Iterator[CheckResult]:
         joins = [(op.request.node, op.invoked_s) for op in evidence.history if isinstance(op.request, Join)]
     has_lost_data = set[object]()
     for record in evidence.timeline:
-        if isinstance(record, FaultBegan) and isinstance(record.fault, DiskLoss | DamagedFile):
+        if isinstance(record, FaultBegan) and KINDS[record.fault.kind].damages_files:
             has_lost_data.update(record.targets)
         elif isinstance(record, Started):
             node = record.node

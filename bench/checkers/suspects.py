@@ -10,7 +10,6 @@ from collections.abc import Iterator
 from bench.core.analysis.errors import prompt_error
 from bench.core.analysis.periods import (
     STATUS_LAG_S,
-    Period,
     cluster_fault_periods,
     fault_periods,
     with_permanent_strands,
@@ -22,39 +21,13 @@ from bench.core.timeline import Started, Status
 from bench.core.verdict import Anomaly, CheckResult, Verdict, signature
 from bench.core.violation import CONNECTED, ISOLATED, FailureSignature
 from faults.kinds import (
-    ClockJump,
     Cut,
-    DamagedFile,
-    DiskLoss,
-    FailedFsync,
-    Fault,
-    FullDisk,
-    Pause,
-    PowerLoss,
-    SlowDisk,
-    Stop,
-    Strand,
 )
 from faults.phrases import in_term
 
 LOSSES = (Anomaly.LOST_WRITE, Anomaly.LOST_OR_STALE, Anomaly.LOST_MESSAGE)
 OLD_READS = (Anomaly.STALE_READ, Anomaly.NON_MONOTONIC_READ)
 """The anomalies in which the cluster still has the data, so that the cause is on the read path."""
-FAULTS_BY_SEVERITY = (
-    DiskLoss,
-    DamagedFile,
-    FailedFsync,
-    FullDisk,
-    PowerLoss,
-    Stop,
-    Strand,
-    Pause,
-    SlowDisk,
-    ClockJump,
-    Cut,
-    Fault,
-)
-"""The order of a signature's faults. Shrinking tries to remove the last ones first."""
 RECENT_S = 3.0
 """A change of role counts as recent within this time of an operation."""
 
@@ -145,7 +118,7 @@ def signature_of(result: CheckResult, evidence: Evidence, since_s: float, at_s: 
     place = _connectivity_of(cited[0], cited[-1], evidence) if cited else known.place
     periods = with_permanent_strands(cluster_fault_periods(evidence))
     around = [period for period in periods if period.overlaps(since_s, at_s)]
-    kinds = dict.fromkeys(period.kind for period in sorted(around, key=_rank))
+    kinds = dict.fromkeys(period.kind for period in sorted(around, key=lambda period: -period.facts.severity))
     return FailureSignature(known.symptom, place, tuple(kinds))
 
 
@@ -155,10 +128,6 @@ def fingerprint_of(result: CheckResult, evidence: Evidence) -> str:
         return ""
     text = prompt_error(result, evidence) or most_crowded_stack(result, evidence)
     return hashlib.sha256(text.encode(errors="replace")).hexdigest()[:12] if text else ""
-
-
-def _rank(period: Period) -> int:
-    return next(rank for rank, kind in enumerate(FAULTS_BY_SEVERITY) if isinstance(period.fault, kind))
 
 
 def _connectivity_of(missed: Operation, read: Operation, evidence: Evidence) -> str:

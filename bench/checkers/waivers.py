@@ -21,7 +21,7 @@ from bench.checkers.logs import (
 from bench.checkers.notes import has_expected_log_line, recent_faults, recent_window_s
 from bench.core.analysis.membership import Membership
 from bench.core.analysis.other_clients import unrecorded_writes, was_asked_to_stop
-from bench.core.analysis.periods import Period, after_awake, periods_of, process_start_s
+from bench.core.analysis.periods import Period, after_awake, fault_periods, periods_of, process_start_s
 from bench.core.evidence import Evidence
 from bench.core.expected import LEADER_DISK_HANG, Expected
 from bench.core.timeline import (
@@ -37,7 +37,7 @@ from bench.core.timeline import (
 )
 from bench.core.verdict import CheckResult
 from bench.core.workload import KeyState
-from faults.kinds import DamagedFile, DiskLoss, Fault, Pause, SlowDisk
+from faults.kinds import DiskLoss, Fault, Pause
 
 LAST_ERROR = "; its last error: "
 LATE_LINES_S = 1.0
@@ -178,8 +178,9 @@ def _recent_disk_error(crash: CrashEvent, evidence: Evidence) -> DiskFailed | No
 def _after_running(node: str, since_s: float, seconds: float, evidence: Evidence) -> float:
     """Return the time by which the node has had `seconds` to act, despite pauses and a slow disk."""
     due_s = after_awake(evidence.timeline, since_s, seconds)
-    for period in periods_of(evidence, Pause, SlowDisk, node=node):
-        if period.overlaps(since_s, due_s):
+    for period in fault_periods(evidence.timeline):
+        is_delay = isinstance(period.fault, Pause) or period.facts.is_latency
+        if is_delay and period.target == node and period.overlaps(since_s, due_s):
             lasted_s = period.until_s - max(since_s, period.since_s)
             due_s += lasted_s if isinstance(period.fault, Pause) else min(lasted_s, period.delay_s)
     return due_s
@@ -209,8 +210,7 @@ def _has_recovered(crash: CrashEvent, evidence: Evidence) -> bool:
 
 def _damaged_files(crash: CrashEvent, evidence: Evidence) -> str:
     """Return the excuse for the exit of a node that has not served since the bench damaged its files, or ""."""
-    faults = [period.fault for period in _faults_that_hit(crash, evidence)]
-    losses = [fault for fault in faults if isinstance(fault, DamagedFile | DiskLoss)]
+    losses = [period.fault for period in _faults_that_hit(crash, evidence) if period.facts.damages_files]
     if not losses or not _is_deliberate_exit(crash):
         return ""
     last = losses[-1]

@@ -18,6 +18,7 @@ from faults import cuts
 from faults.disk.file_syscalls import CALL_KINDS
 from faults.errors import UserError
 from faults.kinds import (
+    FAULT_CLASSES,
     AnyFault,
     Bandwidth,
     ClockJump,
@@ -41,10 +42,11 @@ from faults.kinds import (
     Trigger,
 )
 from faults.kinds.base import ANY
+from faults.kinds.links import OnLinks
 from faults.links import CLIENT, Link, Mode
 from faults.phrases import counted, listed
 
-LASTING_LINK_FAULTS = (Cut, Delay, Bandwidth, PacketLoss, Strand, Toxic)
+LASTING_LINK_FAULTS = [fault for fault in FAULT_CLASSES.values() if issubclass(fault, OnLinks) and not fault.IS_INSTANT]
 HEALABLE = {fault.kind.replace("_", "-"): fault for fault in LASTING_LINK_FAULTS}
 """The fault for each value of `heal --only`."""
 ALL = "all"

@@ -26,7 +26,7 @@ from bench.runs.outcomes import FAILED_WAIT, STOPPED
 from bench.scenarios.steps.calls import RETRIED
 from bench.scenarios.steps.from_rounds import candidate_steps, steps_without_load
 from bench.search.case_result import CaseResult
-from faults.kinds import Cut, FailedFsync, Fault, FullDisk, Pause, Stop
+from faults.kinds import KINDS, Cut, Fault, Stop
 
 ROUNDS_PER_ATTEMPT = 6
 """A smaller case must fail within about this many rounds."""
@@ -337,7 +337,7 @@ def _is_needed(step: Step, later: Sequence[Step]) -> bool:
     An attempt cannot show that, because it stops at the violation, and never reaches the remaining steps.
     """
     match step:
-        case steps.Inject(fault=Cut() | Pause() | Stop() | FailedFsync() | FullDisk()):
+        case steps.Inject(fault=fault) if isinstance(fault, Cut | Stop) or KINDS[fault.kind].halts:
             return any(map(_awaits_failover, later))
         case steps.Heal():
             return not all(map(_always_succeeds, later))
@@ -360,7 +360,7 @@ def _always_succeeds(step: Step) -> bool:
 
 def _is_halted(nodes: str | Sequence[str], faults: Iterable[Fault]) -> bool:
     """Return whether one of the faults may have left one of the `nodes` frozen, or made it exit."""
-    halting = (fault for fault in faults if isinstance(fault, Pause | FailedFsync | FullDisk))
+    halting = (fault for fault in faults if KINDS[fault.kind].halts)
     halted = {node for fault in halting for node in fault.named()}
     return not halted.isdisjoint([nodes] if isinstance(nodes, str) else nodes)
 

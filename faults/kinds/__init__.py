@@ -95,6 +95,18 @@ class Kind(NamedTuple):
     """Whether it stops a node, which must then be able to start again."""
     slows: bool = False
     """Whether a correct leader may keep its leadership under it, yet respond only after clients time out."""
+    is_latency: bool = False
+    """Whether it only adds `Fault.delay_s`. A small latency lengthens the deadline, and a huge one counts as a hang."""
+    disrupts: bool = False
+    """With `slows`: whether even a follower under it may delay the leader, as by needless elections."""
+    halts: bool = False
+    """Whether a correct node may freeze or exit under it."""
+    drops_packets: bool = False
+    """Whether it always drops packets silently, so that TCP's backoff outlasts it."""
+    damages_files: bool = False
+    """Whether the node loses data that it had synced."""
+    severity: int = 0
+    """The rank of the fault as the cause of a violation. Shrinking tries to remove the lowest first."""
     on_applications: bool = False
     """Whether it can target an application's process. Disk faults cannot: the bench tracks only the nodes' files."""
     is_basic: bool = False
@@ -105,45 +117,67 @@ NO_FILES = "a simulated disk has no files"
 NO_TCP = "simulated links carry messages, and have no TCP"
 
 KINDS = {
-    "kill": Kind("a node is killed", stops=True, on_applications=True, is_basic=True),
+    "kill": Kind("a node is killed", stops=True, on_applications=True, is_basic=True, severity=6),
     "kill_during_fsync": Kind(
-        "a node is killed during an fsync, leaving a partial write", needs_interceptor=True, stops=True
+        "a node is killed during an fsync, leaving a partial write", needs_interceptor=True, stops=True, severity=6
     ),
-    "shutdown": Kind("a node stops gracefully", stops=True, on_applications=True),
-    "pause": Kind("a node is frozen", on_applications=True, is_basic=True),
-    "cut": Kind("a link carries nothing", is_basic=True),
-    "delay": Kind("a link has more latency", slows=True),
+    "shutdown": Kind("a node stops gracefully", stops=True, on_applications=True, severity=6),
+    "pause": Kind("a node is frozen", on_applications=True, is_basic=True, halts=True, severity=4),
+    "cut": Kind("a link carries nothing", is_basic=True, severity=1),
+    "delay": Kind("a link has more latency", slows=True, is_latency=True),
     "bandwidth": Kind("a link has less bandwidth", slows=True),
     "packet_loss": Kind(
         "datagrams are lost at random",
         why_not_simulated="simulated nodes send no datagrams; use MessageFaults",
         slows=True,
+        disrupts=True,
     ),
     "message_faults": Kind(
         "single messages are lost, duplicated or reordered",
         why_not_live="Toxiproxy forwards bytes and cannot see message boundaries",
         slows=True,
+        disrupts=True,
     ),
-    "power_loss": Kind("a node loses power and its unsynced writes", needs_interceptor=True, stops=True, is_basic=True),
-    "failed_fsync": Kind("a single fsync fails", needs_interceptor=True),
-    "full_disk": Kind("a node runs out of disk space", needs_interceptor=True),
-    "slow_disk": Kind("a node's fsyncs are delayed", needs_interceptor=True, slows=True),
-    "damaged_file": Kind("a stopped node's file is damaged", why_not_simulated=NO_FILES, stops=True),
-    "disk_loss": Kind("a node restarts with an empty disk", stops=True),
-    "older_disk": Kind("a node restarts with an older copy of its disk", stops=True),
-    "lost_files": Kind("a node restarts without some of its files", why_not_simulated=NO_FILES, stops=True),
+    "power_loss": Kind(
+        "a node loses power and its unsynced writes",
+        needs_interceptor=True,
+        stops=True,
+        is_basic=True,
+        drops_packets=True,
+        severity=7,
+    ),
+    "failed_fsync": Kind("a single fsync fails", needs_interceptor=True, halts=True, severity=9),
+    "full_disk": Kind("a node runs out of disk space", needs_interceptor=True, halts=True, severity=8),
+    "slow_disk": Kind("a node's fsyncs are delayed", needs_interceptor=True, slows=True, is_latency=True, severity=3),
+    "damaged_file": Kind(
+        "a stopped node's file is damaged", why_not_simulated=NO_FILES, stops=True, damages_files=True, severity=10
+    ),
+    "disk_loss": Kind("a node restarts with an empty disk", stops=True, damages_files=True, severity=11),
+    "older_disk": Kind("a node restarts with an older copy of its disk", stops=True, damages_files=True, severity=11),
+    "lost_files": Kind(
+        "a node restarts without some of its files",
+        why_not_simulated=NO_FILES,
+        stops=True,
+        damages_files=True,
+        severity=11,
+    ),
     "clock_jump": Kind(
         "a node's wall clock jumps",
         why_not_simulated="simulated nodes have no wall clock",
         slows=True,
         on_applications=True,
+        disrupts=True,
+        severity=2,
     ),
     "clock_drift": Kind(
         "a node's clock runs fast or slow",
         why_not_live="all processes of a machine have one monotonic clock",
         slows=True,
+        disrupts=True,
     ),
-    "strand": Kind("open connections go silent, while new ones pass", why_not_simulated=NO_TCP),
+    "strand": Kind(
+        "open connections go silent, while new ones pass", why_not_simulated=NO_TCP, drops_packets=True, severity=5
+    ),
     "reset": Kind("open connections are reset"),
     "toxic": Kind("a link has one of Toxiproxy's toxics", why_not_simulated=NO_TCP, slows=True),
     "move": Kind("a node moves to another address", why_not_live="all ports are assigned before the first node starts"),

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 
 from bench.core.analysis.periods import Period, fault_periods, with_permanent_strands
 from bench.core.timeline import NoPacketDrops, Ready, Record, RoundEnded, select
-from faults.kinds import Cut, PowerLoss, Strand, Target
+from faults.kinds import Cut, Target
 from faults.links import CLIENT, Link, Mode
 
 MAX_BACKOFF_S = 120.0
@@ -42,7 +42,7 @@ def _with_dropped_packets(periods: Sequence[Period]) -> Iterator[Period]:
             # A refusal in one direction drops the packets of the connections that were opened in the other.
             drops = target.source != CLIENT and (target.reverse, period.until_s) not in refusals
         else:
-            drops = isinstance(period.fault, PowerLoss | Strand) or _is_cut(period, Mode.BLACKHOLE)
+            drops = period.facts.drops_packets or _is_cut(period, Mode.BLACKHOLE)
         if drops and math.isfinite(period.until_s):
             yield period
 

@@ -19,7 +19,7 @@ from bench.core.timeline import (
     select,
 )
 from bench.core.verdict import CheckResult, Verdict
-from faults.kinds import Fault, Reset, Stop, Strand, Target
+from faults.kinds import KINDS, Fault, Kind, Reset, Stop, Strand, Target
 from faults.kinds.mechanisms import Hits
 from faults.links import Link
 from faults.phrases import describe_links, listed
@@ -46,6 +46,11 @@ class Period(NamedTuple):
     @property
     def kind(self) -> str:
         return self.fault.kind if self.fault else ""
+
+    @property
+    def facts(self) -> Kind:
+        """The row of `KINDS` for the fault. Without a fault, no fact holds."""
+        return KINDS[self.kind] if self.fault else Kind("")
 
     @property
     def is_instant(self) -> bool:

@@ -47,6 +47,7 @@ from bench.runs.checking import check_all
 from bench.workloads.key_value.generators import distinct_writes
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.kinds import (
+    KINDS,
     AnyFault,
     Bandwidth,
     ClockDrift,
@@ -58,6 +59,7 @@ from faults.kinds import (
     JoinAtWrongAddress,
     MessageFaults,
     Move,
+    PacketLoss,
     Pause,
     Reset,
     SlowDisk,
@@ -543,6 +545,15 @@ def test_a_small_latency_only_lengthens_the_deadline(latencies_ms: list[int], un
     result = check_history(requests(2, until_s) + requests(until_s, 30, OK), *delays)
     assert result.verdict == verdict
     assert ("liveness was not checked for 29.0 s" in "".join(result.details)) == (verdict == "SKIPPED")
+
+
+@pytest.mark.parametrize(("like", "verdict"), [("bandwidth", Verdict.OUTAGE), ("packet_loss", Verdict.SKIPPED)])
+def test_a_kind_of_fault_is_judged_by_its_row_of_the_table_and_not_by_its_class(
+    like: str, verdict: Verdict, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setitem(KINDS, "packet_loss", KINDS[like])
+    on_a_follower = active(PacketLoss(links=links("n1->n3", "n3->n1", "n2->n3", "n3->n2"), loss=0.5), since_s=1)
+    assert check_history(requests(since_s=2), *on_a_follower).verdict is verdict
 
 
 @pytest.mark.parametrize(("node", "rule"), [("n1", "the leader's disk hung"), ("n3", "no writes during slow_disk")])
