@@ -1,5 +1,6 @@
 import socket
 import time  # noqa: TID251
+import warnings
 from typing import Any
 
 import pika
@@ -9,6 +10,8 @@ ARGUMENTS = {"x-queue-type": "quorum", "x-delivery-limit": -1}  # By default, 20
 
 
 def connect(host: str, port: int, timeout_s: float) -> Any:
+    # The system config asks for pika 1, which keeps this class. Its older releases lack the successor.
+    warnings.filterwarnings("ignore", "BlockingConnection is deprecated", DeprecationWarning)
     parameters = pika.ConnectionParameters(host, port, socket_timeout=timeout_s, stack_timeout=timeout_s, heartbeat=0)
     channel = pika.BlockingConnection(parameters).channel()
     channel.confirm_delivery()
