@@ -92,7 +92,8 @@ def error_excerpt(evidence: Evidence, result: CheckResult | None, limit: int = 0
     With a `limit`, the latest texts are preferred, and the ordinary errors of a failover are left out.
     """
     until_s = _end_s(evidence, result)
-    groups = list(by_error(op for op in evidence.history if op.completed_s <= until_s).values())
+    responded = (op for op in evidence.history if op.completed_s <= until_s and not op.response.redirect_to)
+    groups = list(by_error(responded).values())
     unusual = [failed for failed in groups if not is_ordinary(failed[0].response)]
     ordinary = [failed for failed in groups if is_ordinary(failed[0].response) and failed[0].response.message]
     ranked = unusual if limit else [*ordinary, *unusual]

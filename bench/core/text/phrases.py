@@ -27,7 +27,7 @@ def operation(op: Operation) -> str:
     is_read = op.request.access in (Access.LINEARIZABLE_READ, Access.STALE_READ)
     found_nothing = is_read and op.ok and op.value is None
     result = "ok, no value" if found_nothing else outcome(op.response, with_result=True)
-    if op.response.message and not op.is_final:
+    if op.response.message and not (op.is_final or op.response.redirect_to):
         result = f"{op.outcome.value} ({error(op.response)})"
     return f"to {op.node}: {op.request.describe_with_sequence()}: {result}{took}{attempts}"
 

@@ -131,7 +131,7 @@ def large_snapshot(cluster: Cluster, context: RoundContext) -> None:
     context.partition(node)
     cluster.wait_for_writes(1, on=others)
     writes = write_large_state(cluster, context, context.choose_leader(others), new_name(cluster, "large"))
-    keys = [write.request.objects[0] for write in writes]
+    keys = [write.request.objects[0] for write in writes if write.ok]
     is_large = not missing_bytes(writes)
     context.observe(f"the system accepts {STATE_BYTES >> 20} MiB of values", is_large)
     if is_large:
@@ -139,11 +139,11 @@ def large_snapshot(cluster: Cluster, context: RoundContext) -> None:
         try:
             fall_behind(cluster, context, node, restart_chance=0)
         except WaitTimeoutError:  # The system may be full. After a later timeout, a smaller state could hide the bug.
-            discard(cluster, context, keys, others)
+            discard(cluster, context, writes, others)
             raise
         catch_up_when_idle(cluster, context, node, since_s, context.rng.sample(keys, min(len(keys), COMPARED_KEYS)))
     context.partition()
-    discard(cluster, context, keys, cluster.nodes)
+    discard(cluster, context, writes, cluster.nodes)
 
 
 def catch_up_when_idle(cluster: Cluster, context: RoundContext, node: str, since_s: float, keys: Sequence[str]) -> None:
@@ -279,9 +279,12 @@ def missing_bytes(writes: Iterable[Operation]) -> int:
     return max(0, STATE_BYTES - written)
 
 
-def discard(cluster: Cluster, context: RoundContext, keys: Sequence[str], among: Sequence[str]) -> None:
+def discard(cluster: Cluster, context: RoundContext, writes: Sequence[Operation], among: Sequence[str]) -> None:
     """Delete or shorten the values. The system may be full, or may refuse to return many of them in one batch read."""
-    pending = [Delete(key) if cluster.supports("delete") else Put(key, "short") for key in keys]
+    pending: list[Request] = []
+    for write in writes:
+        (key,) = write.request.objects
+        pending.append(Delete(key) if write.ok and cluster.supports("delete") else Put(key, "short"))
 
     def is_done() -> bool:
         done = {op.request for op in send_all(cluster, context.choose_leader(among), pending) if op.is_final}

@@ -32,13 +32,14 @@ NOT_CONSTRUCTED = (
     api.NoSuchNodeError,
     api.NodeStatus,
     api.Operation,
+    api.Request,
     api.UnsupportedError,
     api.UserError,
     api.Sides,
     api.FileSyscall,
     api.WaitTimeoutError,
 )
-"""The bench returns or raises these."""
+"""The bench returns or raises these, or they serve only in annotations."""
 PARTS = (api.FailureSignature, api.Link, api.Rate, Item)
 """These are converted by the call that receives them."""
 EXAMPLES_BY_NAME = {"links": (api.Link("n1", "n2"),), "sources": ("n1",), "call": "sync"}

@@ -354,7 +354,7 @@ def test_a_wait_does_not_swallow_the_error_that_has_ended_a_client() -> None:
 
     with SimulatedCluster(plan(3)) as cluster:
         cluster.start_clients([careless()], nodes=[cluster.kill("n3")])
-        with pytest.raises(UserError, match=r"^cannot use the result of .*get"):
+        with pytest.raises(UserError, match=r"^cannot use the result of .*Get"):
             cluster.wait_until(lambda: cluster.client("n1").get("price").value == "12")
 
 

@@ -47,7 +47,8 @@ def test_without_time_to_shrink_the_test_has_the_rounds_as_found(
     monkeypatch.chdir(tmp_path)
     Path("large.json").write_bytes(case_of("harmless", "once", seeded_bug="commit_old_term").to_json())
 
-    assert "in 0 attempts" in bench(tmp_path, f"shrink large.json --rounds {write_rounds(tmp_path).name}").output
+    output = bench(tmp_path, f"shrink large.json --rounds {write_rounds(tmp_path).name}").output
+    assert "kept 2 rounds on 3 nodes: no attempt ended in time" in output
 
     for source in ("last", *tmp_path.rglob("smallest.json")):
         shown = bench(tmp_path, f"show {source} --as-test")

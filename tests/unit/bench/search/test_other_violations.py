@@ -98,9 +98,9 @@ def test_a_case_that_lacks_only_its_rate_is_not_reduced_again(tmp_path: Path, mo
     bench(tmp_path, f"{FAILING_SEARCH} --seeds 1")
     (file,) = tmp_path.rglob("smallest.json")
     command = f"shrink {file} --rounds {SHORT_ROUND_FILE}"
-    assert "shrunk to" in bench(tmp_path, command).output
+    assert "nothing more can be removed" in bench(tmp_path, command).output
 
     file.write_bytes(without_rate(case_file.read(file)).to_json())
     output = bench(tmp_path, command).output
-    assert "shrunk to" not in output
+    assert "nothing more can be removed" not in output
     assert "failed again in 1 of 1" in output

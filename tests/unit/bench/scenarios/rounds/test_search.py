@@ -95,7 +95,7 @@ def test_a_round_is_credited_once_it_has_failed_alone(tmp_path: Path) -> None:
     assert rounds_of(case_file.read(Path(output["violation"]["file"]))).rounds[-1].name == FAILING
 
 
-@pytest.mark.parametrize("options", ["--no-shrink", "--keep-going --for 1ms"])
+@pytest.mark.parametrize("options", ["--no-shrink", "--keep-going --for 1ms --shrink-for 0s"])
 def test_a_search_with_a_finding_explains_it_at_once_and_ends_with_one_screen(options: str, tmp_path: Path) -> None:
     command = f"explore --black-box --nodes 3 --seeds 4 --seeded-bug ack_on_append --rounds {FAILING} --json"
     result = bench(tmp_path, f"{command} {options}")
