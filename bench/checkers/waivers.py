@@ -210,11 +210,11 @@ def _has_recovered(crash: CrashEvent, evidence: Evidence) -> bool:
 
 def _damaged_files(crash: CrashEvent, evidence: Evidence) -> str:
     """Return the excuse for the exit of a node that has not served since the bench damaged its files, or ""."""
-    losses = [period.fault for period in _faults_that_hit(crash, evidence) if period.facts.damages_files]
+    losses = [period for period in _faults_that_hit(crash, evidence) if period.facts.damages_files]
     if not losses or not _is_deliberate_exit(crash):
         return ""
     last = losses[-1]
-    is_disk_intact = isinstance(last, DiskLoss) and not last.without
+    is_disk_intact = isinstance(last.fault, DiskLoss) and not last.fault.without
     settled_s = process_start_s(crash.record, evidence) + recent_window_s(evidence)
     if is_disk_intact or has_served(crash.node, settled_s, crash.record.at_s, evidence):
         return ""

@@ -47,7 +47,7 @@ from faults.links import CLIENT, Link, Mode
 from faults.phrases import counted, listed
 
 LASTING_LINK_FAULTS = [fault for fault in FAULT_CLASSES.values() if issubclass(fault, OnLinks) and not fault.IS_INSTANT]
-HEALABLE = {fault.kind.replace("_", "-"): fault for fault in LASTING_LINK_FAULTS}
+HEALABLE = {str(fault.kind).replace("_", "-"): fault for fault in LASTING_LINK_FAULTS}
 """The fault for each value of `heal --only`."""
 ALL = "all"
 """The argument that selects all nodes."""

@@ -6,7 +6,6 @@ from collections.abc import Iterable
 
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Response
-from bench.core.text import phrases
 from bench.core.verdict import CheckResult, Verdict
 
 WORD = re.compile(r"(?<![\w/-])[^\W\d]++(?:-[^\W\d]++)*+(?![\w/-])")
@@ -21,7 +20,7 @@ ORDINARY = re.compile(
 
 def is_ordinary(response: Response) -> bool:
     """Return whether the error says only that the node was unreachable, slow or without a leader."""
-    text = phrases.error(response)
+    text = f"{response.reason} {response.message}".strip()
     return not text or bool(response.redirect_to or ORDINARY.search(text))
 
 

@@ -553,7 +553,8 @@ def test_a_kind_of_fault_is_judged_by_its_row_of_the_table_and_not_by_its_class(
 ) -> None:
     monkeypatch.setitem(KINDS, "packet_loss", KINDS[like])
     on_a_follower = active(PacketLoss(links=links("n1->n3", "n3->n1", "n2->n3", "n3->n2"), loss=0.5), since_s=1)
-    assert check_history(requests(since_s=2), *on_a_follower).verdict is verdict
+    leader = Status(0.5, "n1", since_s=0.5, role="Leader", term=1)
+    assert check_history(requests(since_s=2), leader, *on_a_follower).verdict is verdict
 
 
 @pytest.mark.parametrize(("node", "rule"), [("n1", "the leader's disk hung"), ("n3", "no writes during slow_disk")])
