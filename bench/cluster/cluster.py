@@ -567,7 +567,7 @@ class Cluster:
             self.retried_calls.remove(call)
         took_s = self.backend.clock.awake_s - since_s
         limit_s = self._exact_limit_s(timeout_s)
-        if limit_s is not None and took_s > limit_s:  # The last attempt began in time, and waited for its response.
+        if limit_s and took_s > limit_s:  # The last attempt began in time, and waited for its response.
             raise WaitTimeoutError(f"timed out after {limit_s:g} s waiting until: {what}; it took {took_s:.1f} s")
         return operation
 
@@ -885,17 +885,21 @@ class Cluster:
         and healed links should be up.
 
         A node's crash ends the wait with NodeCrashedError, except in a round, which restarts the node. A poll that uses
-        the `value` of a failed request is repeated, and a timeout then says so.
+        the `value` of a failed request is repeated. If a test's last poll does, it gets that UserError instead of a
+        timeout. A poll that begins in time counts, however long it takes.
         """
         self.injector.keep_on_failure.run_deferred()
         last_failure: FailedRequestError | None = None
+        was_evaluated = True
 
         def poll() -> list[T]:
-            nonlocal last_failure
+            nonlocal last_failure, was_evaluated
+            was_evaluated = True
             try:
                 return _poll(condition)
             except FailedRequestError as failure:
                 last_failure = failure
+                was_evaluated = False
                 return []
 
         try:
@@ -903,6 +907,8 @@ class Cluster:
                 return self.backend.wait_until(poll, what, exact_s, is_exact=True)[0]
             return self._wait_until(poll, what, self.default_timeout_s if timeout_s is None else timeout_s)[0]
         except WaitTimeoutError as error:
+            if not was_evaluated and self.stated_timeout_scale is not None:  # In a round, a timeout claims nothing.
+                raise FailedRequestError(f"cannot tell whether {what}: {last_failure}") from error
             if last_failure:
                 error.args = (f"{error}\n  the condition could not always be evaluated: {last_failure}",)
             raise

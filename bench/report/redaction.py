@@ -12,7 +12,7 @@ from bench.runs.manifest import ROOT
 MIN_SECRET_CHARS = 8
 """Shorter values stay, because replacing one such as "true" would garble the text."""
 SECRET = "(?i:token|password|passwd|secret|api[_-]?key|unseal key)"
-QUOTE = r"""(?:\\?["']|&#3[49];)?"""
+QUOTE = r"""(?:\\*(?:["']|&#3[49];))?"""
 LABEL = rf"{SECRET}{QUOTE}(?:=|: ?| = ){QUOTE}|--[\w-]*{SECRET} |Bearer "
 VALUE_CHAR = r"""(?:(?!&#3[49];)[^\s"'\\<])"""
 """Any character that does not end a value in plain text, JSON or HTML."""

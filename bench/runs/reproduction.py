@@ -14,7 +14,7 @@ from bench.core.analysis.periods import likely_round
 from bench.core.case import Case, Rounds
 from bench.core.coverage import Coverage, RoundResult
 from bench.core.verdict import Anomaly, CheckResult, Verdict, by_precedence, distinct_violations, signature
-from bench.core.violation import CONNECTED, ISOLATED, FailureSignature, Precondition, StoredViolation, is_covered
+from bench.core.violation import CONNECTED, ISOLATED, Precondition, StoredViolation, is_covered
 from bench.runs.checking import OUTCOME
 from bench.runs.outcomes import FAILED_WAIT
 from bench.runs.runner import Run
@@ -95,14 +95,17 @@ def find_in(results: Sequence[CheckResult], wanted: StoredViolation) -> CheckRes
     primary = [result for result in violations if not result.is_secondary] or violations
     if same_name := next((found for found in primary if str(signature(found)) == name), None):
         return same_name
-    alike = (found for found in primary if _has_symptom(found, wanted.signature) and _has_cause(found, wanted))
+    alike = (found for found in primary if _has_symptom(found, wanted) and _has_cause(found, wanted))
     return next((found for found in alike if not is_covered(str(signature(found)), wanted.ignored)), None)
 
 
-def _has_symptom(result: CheckResult, wanted: FailureSignature) -> bool:
-    if wanted.symptom == Anomaly.LOST_OR_STALE:
+def _has_symptom(result: CheckResult, wanted: StoredViolation) -> bool:
+    found = signature(result)
+    if wanted.signature.symptom == Anomaly.LOST_OR_STALE:
         return result.anomaly in (Anomaly.LOST_OR_STALE, Anomaly.LOST_WRITE, Anomaly.STALE_READ)
-    return signature(result).symptom == wanted.symptom
+    if wanted.fingerprint and result.fingerprint == wanted.fingerprint and not found.faults:
+        return True  # Whether it is called "no writes" or "no recovery" depends only on when the outage began.
+    return found.symptom == wanted.signature.symptom
 
 
 def _has_cause(result: CheckResult, wanted: StoredViolation) -> bool:

@@ -35,15 +35,23 @@ def by_error(operations: Iterable[Operation]) -> dict[str, list[Operation]]:
 
 
 def prompt_error(outage: CheckResult, evidence: Evidence) -> str:
-    """Return the most common error that the nodes gave at once during the outage, unless it is ordinary, or else "".
+    """Return the error that a node gave at once to many requests of the outage, unless it is ordinary, or else "".
 
-    Neither a busy machine nor a failover explains such an error.
+    Neither a busy machine nor a failover explains such an error. It does not count if another node of the outage
+    mostly hung, because a follower's refusal says nothing about its leader.
     """
     if outage.verdict is not Verdict.OUTAGE or outage.since_s is None or outage.at_s is None:
         return ""
     halfway_s = (outage.since_s + outage.at_s) / 2  # The first errors may be those of the fault itself.
     prompt_s = evidence.settings.client_timeout_s / 2
-    sent = (op for op in evidence.history if halfway_s <= op.invoked_s <= outage.at_s)
-    prompt = (op for op in sent if op.completed_s - op.invoked_s < prompt_s and not is_ordinary(op.response))
-    counts = Counter({error: len(failed) for error, failed in by_error(prompt).items()})
+    unserved = [op for op in evidence.history if halfway_s <= op.invoked_s <= outage.at_s and not op.is_final]
+    counts = Counter[str]()
+    for node in outage.nodes:
+        own = [op for op in unserved if op.node == node]
+        prompt = [op for op in own if op.completed_s - op.invoked_s < prompt_s]
+        if 2 * len(prompt) < len(own):
+            return ""
+        for error, failed in by_error(prompt).items():
+            if 3 * len(failed) > len(own) and not is_ordinary(failed[0].response):  # Reads may get another error.
+                counts[error] += len(failed)
     return next((error for error, _ in counts.most_common(1)), "")

@@ -91,7 +91,8 @@ def requests_during_snapshot(cluster: Cluster, context: RoundContext) -> None:
     node = sides.followers[0]
     prefix = new_name(cluster, "lock")
     with idle(cluster, context):
-        locks = send_all(cluster, sides.leader, (Put(f"{prefix}-{number}", "alice") for number in range(LOCKS)))
+        puts = (Put(f"{prefix}-{number}", "alice") for number in range(LOCKS))
+        locks = [write for write in send_all(cluster, sides.leader, puts) if write.ok]
         await_applied(cluster, context, [node])
         if cluster.supports("slow_disk"):
             cluster.begin(SlowDisk(node, SLOW_FSYNC_MS))

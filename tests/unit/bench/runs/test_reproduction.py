@@ -126,6 +126,12 @@ def test_an_outage_without_its_fault_is_the_same_only_with_its_fingerprint(
     assert replayed([run(again)], wanted).outcome is answer
 
 
+def test_a_failed_recovery_is_the_outage_that_the_load_alone_causes_with_the_same_error() -> None:
+    unrecovered = replace(STUCK, signature=FailureSignature("no recovery", faults=("kill",)), fingerprint="a")
+    alone = replace(unrecovered, signature=FailureSignature("no writes"))
+    assert replayed([run(alone)], stored_violation(unrecovered, Coverage())).outcome is ReplayOutcome.REPRODUCED
+
+
 def test_the_case_as_it_was_found_cannot_choose_the_system() -> None:
     found = CASE.with_violation(KEPT)
     assert CASE.shrunk_from(found.on("./evil.toml")).original == found

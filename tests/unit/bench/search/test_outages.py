@@ -7,6 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from bench.checkers.liveness import healthy_majority_is_available
+from bench.core.analysis.errors import prompt_error
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Response
@@ -34,6 +35,7 @@ FULL = Response(Outcome.UNKNOWN, "status 500", message="table 7 is full")
 NO_LEADER = Response(Outcome.UNKNOWN, "status 503", message="no leader")
 TIMEOUT = Response(Outcome.UNKNOWN, "ReadTimeout")
 FAULT = active(Pause("n3"), 4, 5)
+SECRET = "s3cr3t" * 25
 BUSY = Overloaded(9, 8.0)
 CASE = Case(body=Rounds(rounds=(PlannedRound("a"), PlannedRound("b"))))
 
@@ -103,9 +105,11 @@ def test_an_error_from_before_the_fault_is_quoted_once_with_its_time_and_node(tm
     assert first.message in bench(tmp_path, "logs --run last --calls").output
 
 
-def test_an_export_masks_an_error_before_it_shortens_it(tmp_path: Path) -> None:
-    secret = "s3cr3t" * 25
-    run = outage(tmp_path, FULL, first=FULL._replace(message=f"{'.' * 70} password={secret} is wrong"))
+@pytest.mark.parametrize(
+    "message", [f"{'.' * 70} password={SECRET} is wrong", f'{{"a":"{{\\"token\\":\\"{SECRET}\\"}}"}}']
+)
+def test_an_export_masks_an_error_before_it_shortens_or_escapes_it(message: str, tmp_path: Path) -> None:
+    run = outage(tmp_path, FULL, first=FULL._replace(message=message))
     export(run, tmp_path / "export")
     assert not [file for file in (tmp_path / "export").rglob("*.*") if "s3cr3t" in file.read_text()]
 
@@ -119,6 +123,18 @@ def test_a_prompt_error_blames_neither_the_machine_nor_a_thread(
     assert ("load average" in text) == may_be_slow
     assert ("commit (store.py:7)" in text) == may_be_slow
     assert "commit (store.py:7)" in page(view)
+
+
+@pytest.mark.parametrize("hangs", [("n1",), ()], ids=["the leader hangs", "one error among timeouts"])
+def test_an_error_beside_timeouts_is_no_diagnosis(hangs: tuple[str, ...], tmp_path: Path) -> None:
+    view = view_of(outage(tmp_path, FULL))
+    history = []
+    for op in view.evidence.history:
+        times_out = op.node in hangs if hangs else op.invoked_s != 14
+        history.append(replace(op, response=TIMEOUT, completed_s=op.invoked_s + 5) if times_out and not op.ok else op)
+
+    assert prompt_error(view.violations[0], view.evidence)
+    assert not prompt_error(view.violations[0], Evidence(tuple(history), {}, view.evidence.timeline))
 
 
 def test_a_rare_finding_ends_with_what_to_try(tmp_path: Path) -> None:
