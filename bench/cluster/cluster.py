@@ -907,10 +907,11 @@ class Cluster:
                 return self.backend.wait_until(poll, what, exact_s, is_exact=True)[0]
             return self._wait_until(poll, what, self.default_timeout_s if timeout_s is None else timeout_s)[0]
         except WaitTimeoutError as error:
+            if last_failure is None:
+                raise
             if not was_evaluated and self.stated_timeout_scale is not None:  # In a round, a timeout claims nothing.
-                raise FailedRequestError(f"cannot tell whether {what}: {last_failure}") from error
-            if last_failure:
-                error.args = (f"{error}\n  the condition could not always be evaluated: {last_failure}",)
+                raise last_failure from error
+            error.args = (f"{error}\n  the condition could not always be evaluated: {last_failure}",)
             raise
 
     def _exact_limit_s(self, timeout_s: float | None) -> float | None:
