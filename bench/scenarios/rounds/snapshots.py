@@ -258,7 +258,9 @@ def compare_copies(cluster: Cluster, context: RoundContext, nodes: Sequence[str]
 def read_as_leader(cluster: Cluster, context: RoundContext, node: str, keys: Sequence[str]) -> None:
     """Let the node lead and serve the keys, unless the checks could already tell its wrong copy from a late one."""
     if cluster.supports("cut", "one_leader") and not cluster.supports("applied_index", "local_reads"):
-        context.let_lead(node)
+        # A system that serves own copies and reports no leader may have none, and would only lose its quorum.
+        if cluster.supports("leader") or not cluster.supports("local_reads"):
+            context.let_lead(node)
         send_all(cluster, node, [Get(key, Freshness.LINEARIZABLE) for key in keys])
 
 
