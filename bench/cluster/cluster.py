@@ -885,21 +885,18 @@ class Cluster:
         and healed links should be up.
 
         A node's crash ends the wait with NodeCrashedError, except in a round, which restarts the node. A poll that uses
-        the `value` of a failed request is repeated. If a test's last poll does, it gets that UserError instead of a
-        timeout. A poll that begins in time counts, however long it takes.
+        the `value` of a failed request is repeated, and a timeout then says so. A poll that begins in time counts,
+        however long it takes.
         """
         self.injector.keep_on_failure.run_deferred()
         last_failure: FailedRequestError | None = None
-        was_evaluated = True
 
         def poll() -> list[T]:
-            nonlocal last_failure, was_evaluated
-            was_evaluated = True
+            nonlocal last_failure
             try:
                 return _poll(condition)
             except FailedRequestError as failure:
                 last_failure = failure
-                was_evaluated = False
                 return []
 
         try:
@@ -907,11 +904,8 @@ class Cluster:
                 return self.backend.wait_until(poll, what, exact_s, is_exact=True)[0]
             return self._wait_until(poll, what, self.default_timeout_s if timeout_s is None else timeout_s)[0]
         except WaitTimeoutError as error:
-            if last_failure is None:
-                raise
-            if not was_evaluated and self.stated_timeout_scale is not None:  # In a round, a timeout claims nothing.
-                raise last_failure from error
-            error.args = (f"{error}\n  the condition could not always be evaluated: {last_failure}",)
+            if last_failure:
+                error.args = (f"{error}\n  the condition could not always be evaluated: {last_failure}",)
             raise
 
     def _exact_limit_s(self, timeout_s: float | None) -> float | None:

@@ -154,9 +154,8 @@ def test_disk_can_be_slow_or_fail_or_kill_during_fsync(up: Terminal) -> None:
 
 
 def test_a_second_partition_prints_the_groups_that_result(up: Terminal) -> None:
-    up.succeed("partition", "n1", "n2,n3,n4")
-    assert "partition: {n1} | {n2} | {n3 n4}" in up.run("partition", "n1,n2", "n3,n4").stdout
-    up.succeed("heal")
+    up.succeed("partition", "n1", "n2,n3")
+    assert "partition: {n1} | {n2} | {n3}" in up.run("partition", "n1,n2", "n3").stdout
 
 
 def test_faults_are_injected_and_healed_from_another_terminal(up: Terminal) -> None:

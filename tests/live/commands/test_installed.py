@@ -115,7 +115,7 @@ def test_a_project_may_have_modules_named_like_the_packages_of_the_checkout(tmp_
 
 def test_copies_of_the_built_in_rounds_load_in_a_project(tmp_path: Path) -> None:
     write_package(tmp_path / "site")
-    internal = shutil.ignore_patterns("__*", "random_faults.py")
+    internal = shutil.ignore_patterns("__*", "measuring.py", "random_faults.py")
     shutil.copytree(ROOT / "bench/scenarios/rounds", tmp_path / "rounds", ignore=internal)
     done = run(tmp_path, tmp_path / "site", "-c", LOADS_ROUNDS)
     expected = {name for name, declared in ROUNDS.items() if declared.family != "overlapping_faults"}

@@ -189,7 +189,7 @@ TESTS = """
 import os, subprocess
 from tests.register import turn_on
 
-def test_segfault_after_a_stall(cluster):
+def test_segfault_after_a_freeze(cluster):
     cluster.client("n1").put("x", "1")
     subprocess.run(["sh", "-c", "sleep 0.1; kill -STOP $0; sleep 1.5; kill -CONT $0", str(os.getpid())])
     turn_on(cluster, "n2", "segfaults")
@@ -197,14 +197,14 @@ def test_segfault_after_a_stall(cluster):
 """
 
 
-def test_a_crash_after_a_stall_fails_a_pytest_test_and_a_valid_case_passes(tmp_path: Path) -> None:
+def test_a_crash_after_a_freeze_fails_a_pytest_test_and_a_valid_case_passes(tmp_path: Path) -> None:
     system = describe(tmp_path, keys=DIGESTS)
     (tmp_path / "test_toy.py").write_text(TESTS)
     (tmp_path / "quiet.case.json").write_bytes(case_of(system).to_json())
     output = forked.run_pytest(tmp_path, f"--cluster-system={system}").stdout
     assert "1 failed, 1 passed" in output, output
     assert "CRASH no_node_crashes: n2 died of SIGSEGV" in output
-    assert "the bench st" in output
+    assert "the bench froze" in output
 
 
 @pytest.mark.parametrize(

@@ -334,9 +334,6 @@ def test_a_wait_continues_after_a_failed_read() -> None:
         client = cluster.client(cluster.kill("n3"))
         with pytest.raises(WaitTimeoutError, match=r"(?s)could not always be evaluated.* to n3.*test its `\.ok`"):
             cluster.wait_until(lambda: client.get("price").value is None, timeout_s=1)
-        cluster.stated_timeout_scale = 1  # As in a test, which may take a timeout for "it never held".
-        with pytest.raises(UserError, match=r"^cannot use the result of .* to n3.*test its `\.ok`"):
-            cluster.wait_until(lambda: client.get("price").value is None, timeout_s=1)
         cluster.start("n3", wait=False)
         cluster.wait_until(lambda: client.get("price").value is None)
 
