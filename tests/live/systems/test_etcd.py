@@ -185,8 +185,8 @@ def test_clients_do_not_retry_writes(cluster: LiveCluster) -> None:
     assert {one.request.sequence for one in cluster.history if isinstance(one.request, WriteRequest)} == {0}
 
 
-@pytest.mark.cluster(system=SYSTEM, nodes=1, spare=1)
-def test_a_spare_is_not_started_in_silence(cluster: Cluster) -> None:
+def test_a_spare_is_not_started_in_silence(cluster_factory: Callable[..., Cluster]) -> None:
+    cluster = cluster_factory(system=SYSTEM, nodes=1, spare=1)
     for start in (cluster.start, cluster.restart):
         with pytest.raises(UserError, match="add_member"):
             start("n2")
