@@ -67,7 +67,8 @@ def _incidents(evidence: Evidence) -> Iterator[list[CrashEvent]]:
         if isinstance(end, ShutDown) and end.is_clean:
             continue
         own = [panic for panic in panics if _belongs_to(panic, end, evidence)]
-        own = [panic for panic in own if panic.at_s >= own[-1].at_s - window_s]  # It survived the others.
+        # The process kept running after a panic that came long before its last one, so that is a crash of its own.
+        own = [panic for panic in own if panic.at_s >= own[-1].at_s - window_s]
         panics = [panic for panic in panics if panic not in own]
         own.sort(key=lambda panic: not BUG_LINES.search(panic.line))  # The first one names the crash.
         records: Sequence[Logged | Exit] = [*own, end] if isinstance(end, Exit) else own

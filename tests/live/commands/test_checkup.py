@@ -172,6 +172,9 @@ def test_a_violation_ends_the_measurement_of_failovers_and_fails_the_checkup(pro
     output = project.run("bench doctor --system db/full.toml@bug=crash_on_step_down", status=1)
     assert "the measuring run is CRASH" in output
     assert "snapshot for a lagging node: not measured" in output
+    assert "the report is runs/doctor/" in output
+    assert "bench shrink runs/doctor/" in output.splitlines()[-1]
+    assert "file=" not in project.run("bench show last --as-test")
 
 
 def mistake(name: str, old: str, new: str, step: str, *shown: str, is_long: bool = True) -> object:

@@ -171,6 +171,14 @@ def test_one_read_in_an_unfinished_round_proves_no_lost_write(events: list[Recor
     assert result.reason.startswith(name)
 
 
+@pytest.mark.parametrize(("events", "name"), [([], "stale read: "), ([Killed(30.5, "n1")], "lost write or stale read")])
+def test_a_write_that_was_overwritten_before_another_read_may_be_lost(events: list[Record], name: str) -> None:
+    overwritten = done(31.2, Put("k", "newest"), None), linearizable_read(32, "newest")
+    (result,) = results_of([OLD, NEW, linearizable_read(31, "old"), *overwritten], *events)
+    assert result.reason.startswith(name)
+    assert "the write may be lost: the key was written again 200 ms after this read" in result.notes
+
+
 def test_a_local_read_in_the_recovery_shows_that_an_old_value_did_not_stay() -> None:
     local_read = at(41, Get("k", Freshness.STALE), Response(Outcome.OK, result="new"), node="n2")
     (result,) = results_of([OLD, NEW, linearizable_read(31, "old"), local_read], RecoveryFinished(42, 40))
