@@ -35,7 +35,7 @@ from faults.processes.signals import preserving_interrupt
 SHRINK_S = 240.0
 """The default time limit. At most half of a limit is for reducing a case, and the rest for measuring its rate."""
 QUICK_S = 40.0
-"""The time after which shrinking stops by default, once the load alone has run and one round or steps remain."""
+"""By default, shrinking stops this long after the load alone has run, if only one round or steps remain."""
 RATE_ATTEMPTS = 6
 CERTAIN_ATTEMPTS = 4
 """Measuring the failure rate stops once this many replays have all failed. More would not shorten the test."""
@@ -193,12 +193,15 @@ class Shrinker:
     def _reduce(self, failed: CaseResult, limit_s: float, *, is_quick: bool) -> ShrinkProgress:
         """Save ever smaller cases until none is left or `limit_s` has passed, and return the last progress."""
         best = ShrinkProgress(failed)
-        began_s = time.monotonic()
+        began_s = quick_since_s = time.monotonic()
 
         def is_time_up() -> bool:
-            spent_s = time.monotonic() - began_s
-            is_small = not (has_several_rounds(best.case) or best.may_need_no_fault)
-            return spent_s > limit_s or (is_quick and spent_s > QUICK_S and is_small)
+            nonlocal quick_since_s
+            now_s = time.monotonic()
+            if best.may_need_no_fault:  # That attempt must leave time for the others.
+                quick_since_s = now_s
+            is_enough = is_quick and now_s - quick_since_s > QUICK_S and not has_several_rounds(best.case)
+            return now_s - began_s > limit_s or is_enough
 
         try:
             with (
