@@ -12,7 +12,7 @@ WORD = re.compile(r"(?<![\w/-])[^\W\d]++(?:-[^\W\d]++)*+(?![\w/-])")
 """A word that is no number, ID or path."""
 ORDINARY = re.compile(
     r"(?i)time(d )?out|deadline|connect|broken ?pipe|\bEOF\b|no response|not running|unavailable|busy|overload"
-    r"|too many requests|(no|not( an?| the)?|unknown)[ _]?(known )?(leader|quorum|majority|primary)"
+    r"|too many requests|\bmoved|redirect|(no|not( an?| the)?|unknown)[ _]?(known )?(leader|quorum|majority|primary)"
     r"|leader(ship)?[ _](change|lost|unknown)|^status (408|429|50[234])$"
 )
 """A correct cluster gives these errors during any failover, and on a busy machine."""
