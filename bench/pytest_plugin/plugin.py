@@ -310,7 +310,7 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
     if waivers := {f"{test}: {value}" for test, name, value in properties if name == "cluster_waiver"}:
         terminalreporter.section("waivers")
         terminalreporter.line("\n".join(sorted(waivers)))
-    for note in {value for _, name, value in properties if name == "cluster_note"}:
+    for note in sorted({value for _, name, value in properties if name == "cluster_note"}):
         terminalreporter.line(note, yellow=True)
     is_xdist_worker = hasattr(terminalreporter.config, "workerinput")
     file = os.environ.get("GITHUB_STEP_SUMMARY")
