@@ -90,7 +90,7 @@ def shrink_case(
                 if repeat and _is_sound(repeat, failed) and size(repeat.case) < size(progress.case):
                     progress = ShrinkProgress(repeat, progress.attempts, larger=(*progress.larger, progress.smallest))
                     waiting[:] = (case for case in _candidates(repeat, load_alone) if case not in tried)
-                is_open = has_faults(progress.case) and not all(map(has_faults, (*waiting, *running)))
+                is_open = has_faults(progress.case) and load_alone in (*waiting, *running)
                 progress = dataclasses.replace(progress, attempts=progress.attempts + 1, may_need_no_fault=is_open)
                 yield progress
                 if had_several_rounds and not has_several_rounds(progress.case) and not is_open:
