@@ -35,7 +35,7 @@ from faults.processes.signals import preserving_interrupt
 SHRINK_S = 240.0
 """The default time limit. At most half of a limit is for reducing a case, and the rest for measuring its rate."""
 QUICK_S = 40.0
-"""By default, shrinking stops this long after the load alone has run, if only one round or steps remain."""
+"""The default time for further reducing one round or steps. It counts from the end of the attempt without faults."""
 RATE_ATTEMPTS = 6
 CERTAIN_ATTEMPTS = 4
 """Measuring the failure rate stops once this many replays have all failed. More would not shorten the test."""

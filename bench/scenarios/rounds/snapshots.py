@@ -256,7 +256,7 @@ def compare_copies(cluster: Cluster, context: RoundContext, nodes: Sequence[str]
 
 
 def read_as_leader(cluster: Cluster, context: RoundContext, node: str, keys: Sequence[str]) -> None:
-    """Let the node lead and serve the keys, unless the checks could already tell its wrong copy from a late one."""
+    """Make the node the leader, and read the keys from it. Do nothing if the checks can compare its own copy."""
     if cluster.supports("cut", "one_leader") and not cluster.supports("applied_index", "local_reads"):
         # A system that serves own copies and reports no leader may have none, and would only lose its quorum.
         if cluster.supports("leader") or not cluster.supports("local_reads"):
