@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from bench.checkers.fault_coverage import bypass_reason
 from bench.checkers.preconditions import precondition_of
-from bench.checkers.suspects import LOSSES, OLD_READS, fingerprint_of, serving_node_notes, signature_of
+from bench.checkers.suspects import LOSSES, OLD_READS, cause_hash_of, serving_node_notes, signature_of
 from bench.core.analysis.errors import prompt_error
 from bench.core.analysis.periods import (
     STATUS_LAG_S,
@@ -207,7 +207,7 @@ def with_notes(result: CheckResult, evidence: Evidence) -> CheckResult:
     )
     signature = signature_of(result, evidence, since_s, at_s)
     result = replace(result, notes=tuple(dict.fromkeys(notes)), signature=signature)
-    result = replace(result, fingerprint=fingerprint_of(result, evidence))
+    result = replace(result, cause_hash=cause_hash_of(result, evidence))
     return replace(result, precondition=precondition_of(result, evidence, since_s, at_s))
 
 

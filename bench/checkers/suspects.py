@@ -20,9 +20,7 @@ from bench.core.operations import Access, Operation
 from bench.core.timeline import Started, Status
 from bench.core.verdict import Anomaly, CheckResult, Verdict, signature
 from bench.core.violation import CONNECTED, ISOLATED, FailureSignature
-from faults.kinds import (
-    Cut,
-)
+from faults.kinds import Cut
 from faults.phrases import in_term
 
 LOSSES = (Anomaly.LOST_WRITE, Anomaly.LOST_OR_STALE, Anomaly.LOST_MESSAGE)
@@ -122,8 +120,8 @@ def signature_of(result: CheckResult, evidence: Evidence, since_s: float, at_s: 
     return FailureSignature(known.symptom, place, tuple(kinds))
 
 
-def fingerprint_of(result: CheckResult, evidence: Evidence) -> str:
-    """Return the `CheckResult.fingerprint` of a violation. It is a hash, because an error text may hold a secret."""
+def cause_hash_of(result: CheckResult, evidence: Evidence) -> str:
+    """Return the `CheckResult.cause_hash` of a violation. It is a hash, because an error text may hold a secret."""
     if result.verdict is not Verdict.OUTAGE:
         return ""
     text = prompt_error(result, evidence) or most_crowded_stack(result, evidence)

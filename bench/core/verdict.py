@@ -189,7 +189,7 @@ class CheckResult:
     """The failure signature, which identifies the violation across runs. The bench sets it."""
     precondition: Precondition | None = field(default=None, compare=False)
     """The events that another run needs to reproduce the violation. The bench sets it."""
-    fingerprint: str = field(default="", compare=False)
+    cause_hash: str = field(default="", compare=False)
     """For an outage, a hash of the nodes' own error, or else of their stuck threads, if known. The bench sets it."""
 
     def __post_init__(self) -> None:

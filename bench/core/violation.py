@@ -125,7 +125,7 @@ class StoredViolation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
     """The one-line summary from one run. Informational only."""
     precondition: Precondition | None = None
     """If the case file has none, the bench infers one when loading it."""
-    fingerprint: str = ""
+    cause_hash: str = ""
     """For an outage, a hash of the nodes' error or stack. An outage without a fault is the same one if it has that."""
     round: str = ""
     """The round whose precondition an attempt must meet, if the case has rounds."""

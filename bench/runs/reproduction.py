@@ -78,7 +78,7 @@ def stored_violation(result: CheckResult, coverage: Coverage, ignored: Collectio
         signature=signature(result),
         reason=result.reason,
         precondition=result.precondition,
-        fingerprint=result.fingerprint,
+        cause_hash=result.cause_hash,
         round=name,
         needs_precondition=_needs_precondition(_executions(coverage, name), default=True),
         ignored=tuple(ignored),
@@ -103,22 +103,22 @@ def _has_symptom(result: CheckResult, wanted: StoredViolation) -> bool:
     found = signature(result)
     if wanted.signature.symptom == Anomaly.LOST_OR_STALE:
         return result.anomaly in (Anomaly.LOST_OR_STALE, Anomaly.LOST_WRITE, Anomaly.STALE_READ)
-    if wanted.fingerprint and result.fingerprint == wanted.fingerprint and not found.faults:
+    if wanted.cause_hash and result.cause_hash == wanted.cause_hash and not found.faults:
         return True  # Whether it is called "no writes" or "no recovery" depends only on when the outage began.
     return found.symptom == wanted.signature.symptom
 
 
 def _has_cause(result: CheckResult, wanted: StoredViolation) -> bool:
-    """Return whether `result` can have the same cause as `wanted`: they share a place, a fault or a fingerprint."""
+    """Return whether `result` can have the same cause as `wanted`: they share a place, a fault or a cause hash."""
     found = signature(result)
     faults = wanted.signature.faults
     if wanted.signature.place in (ISOLATED, CONNECTED):
         return found.place == wanted.signature.place
     if result.verdict is Verdict.OUTAGE:
-        has_same_fingerprint = bool(wanted.fingerprint) and result.fingerprint == wanted.fingerprint
+        has_same_cause_hash = bool(wanted.cause_hash) and result.cause_hash == wanted.cause_hash
         # A busy machine causes outages without a fault, and another bug may cause one at the final restart.
         if not found.faults or ("kill" not in faults and _follows_restart(result)):
-            return has_same_fingerprint or not (faults or found.faults)
+            return has_same_cause_hash or not (faults or found.faults)
     return not (faults and found.faults) or not set(faults).isdisjoint(found.faults)
 
 

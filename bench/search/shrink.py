@@ -148,7 +148,7 @@ def _is_sound(repeat: CaseResult, found: CaseResult) -> bool:
         if not _was_overloaded(repeat):
             return True
         has_error = prompt_error(repeat.result, repeat.finished_run.stored.evidence())
-        if has_error and repeat.result.fingerprint == found.result.fingerprint:
+        if has_error and repeat.result.cause_hash == found.result.cause_hash:
             return True
         return _was_overloaded(found) and has_faults(repeat.case) == has_faults(found.case)
     if isinstance(repeat.case.body, Rounds):

@@ -211,7 +211,7 @@ class Disks(abc.ABC):
         return None
 
     def state(self, node: str) -> object:
-        """Return a fingerprint of the node's data, for detecting changes, or None if the backend has none."""
+        """Return a digest of the node's data, for detecting changes, or None if the backend has none."""
         return None
 
     def prepare_deletion(self, node: str, kind: str) -> Callable[[], None]:

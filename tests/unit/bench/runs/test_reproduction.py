@@ -117,17 +117,17 @@ def test_an_outage_of_the_same_name_is_the_same_before_and_after_the_heal(during
     [("a", "a", ReplayOutcome.REPRODUCED), ("a", "b", ReplayOutcome.FAILED), ("", "", ReplayOutcome.FAILED)],
 )
 @pytest.mark.parametrize("faults", [(), ("kill",)], ids=["no fault", "the final restart"])
-def test_an_outage_without_its_fault_is_the_same_only_with_its_fingerprint(
+def test_an_outage_without_its_fault_is_the_same_only_with_its_cause_hash(
     kept: str, found: str, answer: ReplayOutcome, faults: tuple[str, ...]
 ) -> None:
-    wanted = stored_violation(replace(STUCK, fingerprint=kept), Coverage())
-    again = replace(STUCK, signature=FailureSignature("no writes", faults=faults), fingerprint=found)
+    wanted = stored_violation(replace(STUCK, cause_hash=kept), Coverage())
+    again = replace(STUCK, signature=FailureSignature("no writes", faults=faults), cause_hash=found)
     again = replace(again, precondition=Precondition(faults=faults, requests="write load"))
     assert replayed([run(again)], wanted).outcome is answer
 
 
 def test_a_failed_recovery_is_the_outage_that_the_load_alone_causes_with_the_same_error() -> None:
-    unrecovered = replace(STUCK, signature=FailureSignature("no recovery", faults=("kill",)), fingerprint="a")
+    unrecovered = replace(STUCK, signature=FailureSignature("no recovery", faults=("kill",)), cause_hash="a")
     alone = replace(unrecovered, signature=FailureSignature("no writes"))
     assert replayed([run(alone)], stored_violation(unrecovered, Coverage())).outcome is ReplayOutcome.REPRODUCED
 
