@@ -13,12 +13,7 @@ from bench.core.analysis.backoff import backoff_periods
 from bench.core.analysis.periods import Period, cluster_fault_periods
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
-from bench.core.timeline import (
-    Probed,
-    ShardsFound,
-    Started,
-    Status,
-)
+from bench.core.timeline import Probed, ShardsFound, Started, Status
 from faults.links import CLIENT
 
 ACCESSES = (Access.WRITE, Access.LINEARIZABLE_READ)

@@ -1,4 +1,4 @@
-"""UNKNOWN: an unproven outage. A majority served nothing for seconds, but the test ended its fault too early to judge.
+"""UNKNOWN: an unproven outage. A majority served nothing for seconds, but its fault ended before the deadline.
 
 Unlike `liveness`, this check ignores the timeout scale of the run, and counts slow nodes and links as healthy.
 """

@@ -29,7 +29,7 @@ OPENING_ROUNDS = (
 )
 """The first rounds of a search, in order: one without a fault, each common fault alone, and what a snapshot holds.
 
-A round that must be the last of its case is the first one in that place.
+`large_snapshot` may run only at the end of a case. There it precedes the other rounds that must come last.
 """
 
 

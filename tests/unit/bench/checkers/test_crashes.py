@@ -78,7 +78,11 @@ def test_the_waivers_separate_a_crash_from_its_twin(name: str) -> None:
 
 @pytest.mark.parametrize(
     "before",
-    [[BenchFailed(10, "a stall")], active(PowerLoss(("n1",)), 18, 19, Hits(9, "byte")), active(DiskLoss("n3"), 9, 10)],
+    [
+        [BenchFailed(10, "Toxiproxy died")],
+        active(PowerLoss(("n1",)), 18, 19, Hits(9, "byte")),
+        active(DiskLoss("n3"), 9, 10),
+    ],
 )
 def test_a_stall_a_power_loss_or_a_wipe_hides_no_crash(before: list[Record]) -> None:
     assert {check([*before, crash])[0].verdict for crash in (PANIC, RACE, SEGFAULT)} == {Verdict.CRASH}

@@ -43,7 +43,7 @@ from faults.links import Mode
 from tests.runs import run_test
 from tests.unit.bench.records import active, in_order, links
 
-STALL = BenchFailed(10.0, "Toxiproxy was restarted")
+BENCH_FAILURE = BenchFailed(10.0, "Toxiproxy was restarted")
 
 
 def notes(verdict: Verdict, *timeline: Record, reason: str = "it failed") -> str:
@@ -57,7 +57,7 @@ def notes(verdict: Verdict, *timeline: Record, reason: str = "it failed") -> str
 @pytest.mark.parametrize(
     ("related", "note", "unrelated"),
     [
-        ([STALL], "at 10.0000 Toxiproxy was restarted", [BenchFailed(60, STALL.detail)]),
+        ([BENCH_FAILURE], "at 10.0000 Toxiproxy was restarted", [BenchFailed(60, BENCH_FAILURE.detail)]),
         (active(DiskLoss("n3"), 1, 2), "the files of n3", active(DiskLoss("n3"), 21)),
         (active(DamagedFile("n3"), 1, 2), "Raft assumes that synced data survives", active(Kill("n3"), 1, 2)),
         ([Logged(17, "n1", "corrupt")], "corrupt", [Logged(21, "n1", "corrupt")]),
@@ -150,13 +150,13 @@ def test_a_bench_failure_decides_only_a_run_that_would_pass(
     error: Exception | None, verdict: str, tmp_path: Path
 ) -> None:
     def scenario(cluster: Cluster) -> None:
-        cluster.backend.timeline.record(BenchFailed(cluster.now_s, STALL.detail))
+        cluster.backend.timeline.record(BenchFailed(cluster.now_s, BENCH_FAILURE.detail))
         if error:
             raise error
 
     run = run_test(scenario, tmp_path, backend="simulated")
     assert run.verdict == verdict
-    assert STALL.detail in (run.decisive.notes[0] if error else run.decisive.reason)
+    assert BENCH_FAILURE.detail in (run.decisive.notes[0] if error else run.decisive.reason)
 
 
 # Lost storage
