@@ -84,7 +84,7 @@ def test_the_waivers_separate_a_crash_from_its_twin(name: str) -> None:
         active(DiskLoss("n3"), 9, 10),
     ],
 )
-def test_a_stall_a_power_loss_or_a_wipe_hides_no_crash(before: list[Record]) -> None:
+def test_a_bench_failure_a_power_loss_or_a_wipe_hides_no_crash(before: list[Record]) -> None:
     assert {check([*before, crash])[0].verdict for crash in (PANIC, RACE, SEGFAULT)} == {Verdict.CRASH}
 
 
