@@ -21,7 +21,7 @@ from bench.core.analysis.periods import DECIMALS, Period, after_awake, disturban
 from bench.core.case import Settings
 from bench.core.evidence import Evidence
 from bench.core.timeline import Exited, FileDamaged, Ready, ShutDown, Started, Status
-from faults.kinds import Cut, Delay, Move, Target, Toxic
+from faults.kinds import Cut, LinkFault, Move, Target, Toxic
 from faults.links import Link
 
 Nodes = frozenset[str]
@@ -123,9 +123,12 @@ def hung_after_s(settings: Settings) -> float:
 def is_hung(period: Period, settings: Settings) -> bool:
     if isinstance(period.fault, Toxic):
         return period.fault.blocks_for(hung_after_s(settings))
-    if isinstance(period.fault, Delay):
-        return (period.fault.latency_ms - period.fault.jitter_ms) / 1000 >= hung_after_s(settings)
-    return period.facts.is_latency and period.delay_s >= hung_after_s(settings)
+    if not period.facts.is_latency:
+        return False
+    shortest_s = period.delay_s
+    if isinstance(period.fault, LinkFault):
+        shortest_s = (period.fault.effect.latency_ms - period.fault.effect.jitter_ms) / 1000
+    return shortest_s >= hung_after_s(settings)
 
 
 def unreachable_peers(node: str, active: Iterable[Period], settings: Settings) -> set[str]:

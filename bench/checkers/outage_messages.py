@@ -31,7 +31,6 @@ from bench.core.timeline import (
 )
 from bench.core.verdict import CheckResult, Remedy, signature
 from bench.core.violation import SPLIT_VIEWS
-from faults.kinds import SlowDisk
 from faults.phrases import in_term, listed
 
 MAX_RESPONSES = 4
@@ -80,7 +79,8 @@ def with_responses_and_advice(outage: Outage, evidence: Evidence) -> CheckResult
     if healed := [cause for cause in causes if outage.due_s <= cause.until_s <= ended_s]:
         causes = healed  # A larger timeout scale would only wait for the heal.
         result = replace(result, notes=("it ended only after a fault was healed",))
-        if not isinstance(healed[0].fault, SlowDisk):  # Many systems wait for a disk by design.
+        is_slow_disk = healed[0].facts.is_latency and healed[0].facts.needs_interceptor
+        if not is_slow_disk:  # Many systems wait for a disk by design.
             return result  # The cluster may never have recovered, and a limit would only be the length of that fault.
     elif any(outage.due_s < period.since_s < ended_s for period in cluster_fault_periods(evidence)):
         result = replace(result, notes=("it ended only after a further fault had begun",))

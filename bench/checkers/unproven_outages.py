@@ -18,7 +18,6 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
 from bench.core.timeline import FaultBegan, FaultEnded, ShardsFound
 from bench.core.verdict import CheckResult, Verdict
-from faults.kinds import SlowDisk
 from faults.links import CLIENT
 from faults.phrases import listed
 
@@ -192,7 +191,7 @@ def _has_slow_leader_disk(silent: Majority, evidence: Evidence) -> bool:
     leaders = leaders_between(evidence, silent.since_s, silent.until_s)
     for period in cluster_fault_periods(evidence):
         is_active = period.since_s < silent.until_s <= period.until_s
-        if is_active and isinstance(period.fault, SlowDisk) and period.target in leaders:
+        if is_active and period.facts.is_latency and period.target in leaders:
             return True
     return False
 

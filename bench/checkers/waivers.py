@@ -37,7 +37,7 @@ from bench.core.timeline import (
 )
 from bench.core.verdict import CheckResult
 from bench.core.workload import KeyState
-from faults.kinds import DiskLoss, Fault, Pause
+from faults.kinds import Fault, Pause
 
 LAST_ERROR = "; its last error: "
 LATE_LINES_S = 1.0
@@ -214,9 +214,8 @@ def _damaged_files(crash: CrashEvent, evidence: Evidence) -> str:
     if not losses or not _is_deliberate_exit(crash):
         return ""
     last = losses[-1]
-    is_disk_intact = isinstance(last.fault, DiskLoss) and not last.fault.without
     settled_s = process_start_s(crash.record, evidence) + recent_window_s(evidence)
-    if is_disk_intact or has_served(crash.node, settled_s, crash.record.at_s, evidence):
+    if not last.facts.breaks_files or has_served(crash.node, settled_s, crash.record.at_s, evidence):
         return ""
     return f"{crash.node} exited after {last.kind}"
 

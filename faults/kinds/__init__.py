@@ -16,9 +16,11 @@ Adding a fault
            effect = NodeState(disk_full=True)
 
    A fault that does more than change the state overrides `inject`, as `DamagedFile` does, or `begin`, as `Reset` does.
-   A fault that freezes or stops a node extends `Pause` or `Stop`, so that reports treat it as one.
+   A fault that pauses or stops a node, cuts a link or changes a clock extends `Pause`, `Stop`, `Cut`, `ClockJump` or
+   `ClockDrift`, because the checks and reports read the fields of those classes.
 2. In this file, add a row for its `kind` to `KINDS`, and the class to `AnyFault` and `__all__`. `Cluster.inject`,
-   cases, ``--faults``, system configs, the control API, reports and shrinking then accept it.
+   cases, ``--faults``, system configs, the control API, reports and shrinking then accept it. The fields of its `Kind`
+   tell the checks what a correct system may do under it.
 3. Export the class from `bench.api`.
 4. Inject it in a round in `bench.scenarios.rounds`, whose `needs` name the kind. A search then runs it, and reports
    if it never hits. For the node's fuzzer, add a pattern to `tools.fuzz_node.schedules` instead, which
@@ -105,6 +107,8 @@ class Kind(NamedTuple):
     """Whether it always drops packets silently, so that TCP's backoff outlasts it."""
     damages_files: bool = False
     """Whether the node loses data that it had synced."""
+    breaks_files: bool = False
+    """With `damages_files`: whether the remaining files are inconsistent, so a correct node may refuse to start."""
     severity: int = 0
     """The rank of the fault as the cause of a violation. Shrinking tries to remove the lowest first."""
     on_applications: bool = False
@@ -150,7 +154,12 @@ KINDS = {
     "full_disk": Kind("a node runs out of disk space", needs_interceptor=True, halts=True, severity=8),
     "slow_disk": Kind("a node's fsyncs are delayed", needs_interceptor=True, slows=True, is_latency=True, severity=3),
     "damaged_file": Kind(
-        "a stopped node's file is damaged", why_not_simulated=NO_FILES, stops=True, damages_files=True, severity=10
+        "a stopped node's file is damaged",
+        why_not_simulated=NO_FILES,
+        stops=True,
+        damages_files=True,
+        breaks_files=True,
+        severity=10,
     ),
     "disk_loss": Kind("a node restarts with an empty disk", stops=True, damages_files=True, severity=11),
     "older_disk": Kind("a node restarts with an older copy of its disk", stops=True, damages_files=True, severity=11),
@@ -159,6 +168,7 @@ KINDS = {
         why_not_simulated=NO_FILES,
         stops=True,
         damages_files=True,
+        breaks_files=True,
         severity=11,
     ),
     "clock_jump": Kind(

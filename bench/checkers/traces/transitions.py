@@ -14,7 +14,7 @@ from bench.core.evidence import Evidence, TraceRecord
 from bench.core.text.events import phrase, raw
 from bench.core.timeline import FaultBegan, FileDamaged
 from bench.core.verdict import CheckResult, Verdict
-from faults.kinds import ClockDrift, DiskLoss
+from faults.kinds import KINDS, ClockDrift, DamagedFile
 from faults.phrases import counted
 
 CHECK = "traces_follow_raft"
@@ -117,7 +117,8 @@ def _starts_after_data_loss(evidence: Evidence) -> Iterator[TraceRecord]:
     """Yield each start that follows a loss of persisted state. The checker then treats the node as new."""
     losses = [(damage.node, damage.at_s) for damage in evidence.records(FileDamaged)]
     for began in evidence.records(FaultBegan):
-        if isinstance(began.fault, DiskLoss):
+        # A `DamagedFile` may find nothing to damage, so it counts only through its `FileDamaged` record.
+        if KINDS[began.fault.kind].damages_files and not isinstance(began.fault, DamagedFile):
             losses += [(str(node), began.at_s) for node in began.targets]
     for node, down_s in losses:
         starts = (record for record in evidence.traces.get(node, ()) if record["event"] == "start")

@@ -23,7 +23,7 @@ from bench.core.timeline import (
     Status,
     select,
 )
-from faults.kinds import DiskLoss, MessageFaults
+from faults.kinds import KINDS, DamagedFile, MessageFaults
 
 
 class MemberState(StrEnum):
@@ -159,11 +159,13 @@ def _last_leader(timeline: Sequence[Record]) -> Status | None:
 
 
 def _damaged(timeline: Sequence[Record]) -> set[str]:
-    """Return the nodes that have a damaged file, or whose latest `DiskLoss` removed only some of their files."""
+    """Return the nodes that have a damaged file, or whose latest loss of data removed only some of their files."""
     lacks_files: dict[str, bool] = {}
     for began in select(timeline, FaultBegan):
-        if isinstance(began.fault, DiskLoss):
-            lacks_files[str(began.targets[0])] = bool(began.fault.without)
+        facts = KINDS[began.fault.kind]
+        # A `DamagedFile` may find nothing to damage, so it counts only through its `FileDamaged` record.
+        if facts.damages_files and not isinstance(began.fault, DamagedFile):
+            lacks_files[str(began.targets[0])] = facts.breaks_files
     with_lost_files = {node for node, lacks in lacks_files.items() if lacks}
     with_damaged_file = {damage.node for damage in select(timeline, FileDamaged)}
     return with_damaged_file | with_lost_files

@@ -71,7 +71,7 @@ from node.seeded_bugs import Parts, load
 from tests.plans import plan
 from tests.unit.bench.cases import run_with_recovery
 from tests.unit.bench.checkers.expectations import entries, suggested
-from tests.unit.bench.records import active, in_order, links
+from tests.unit.bench.records import Congestion, active, in_order, links
 from tools.fuzz_node.cases import case_of
 from tools.fuzz_node.simulation import simulate
 
@@ -548,13 +548,23 @@ def test_a_small_latency_only_lengthens_the_deadline(latencies_ms: list[int], un
 
 
 @pytest.mark.parametrize(("like", "verdict"), [("bandwidth", Verdict.OUTAGE), ("packet_loss", Verdict.SKIPPED)])
-def test_a_kind_of_fault_is_judged_by_its_row_of_the_table_and_not_by_its_class(
+def test_a_kind_of_fault_is_checked_by_its_row_of_the_table_and_not_by_its_class(
     like: str, verdict: Verdict, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setitem(KINDS, "packet_loss", KINDS[like])
     on_a_follower = active(PacketLoss(links=links("n1->n3", "n3->n1", "n2->n3", "n3->n2"), loss=0.5), since_s=1)
     leader = Status(0.5, "n1", since_s=0.5, role="Leader", term=1)
     assert check_history(requests(since_s=2), leader, *on_a_follower).verdict is verdict
+
+
+@pytest.mark.parametrize("slow", [Delay, Congestion])
+@pytest.mark.parametrize(("latency_ms", "verdict"), [(4000, Verdict.SKIPPED), (9000, Verdict.OUTAGE)])
+def test_the_leaders_links_hang_only_if_their_shortest_delay_is_huge(
+    slow: type[Delay | Congestion], latency_ms: int, verdict: Verdict
+) -> None:
+    of_leader = links("n1->n2", "n2->n1", "n1->n3", "n3->n1")
+    delayed = active(slow(links=of_leader, latency_ms=latency_ms, jitter_ms=3000), since_s=1)
+    assert check_history(requests(since_s=2), Status(0.5, "n1", 0.5, "Leader", 1), *delayed).verdict is verdict
 
 
 @pytest.mark.parametrize(("node", "rule"), [("n1", "the leader's disk hung"), ("n3", "no writes during slow_disk")])

@@ -12,7 +12,7 @@ from bench.core.operations import Operation, Outcome, Request, Response
 from bench.core.timeline import BenchFroze, Probed, Record, ScenarioEnded, ShardsFound, Started, Status
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.kinds import Cut, Delay, Pause, Reset, SlowDisk
-from tests.unit.bench.records import NODES, active, in_order, links
+from tests.unit.bench.records import NODES, BusyDisk, active, in_order, links
 
 OK = Response(Outcome.OK)
 LOST = Response(Outcome.UNKNOWN, "no response")
@@ -128,8 +128,9 @@ def test_no_service_is_due_once_the_majority_is_lost() -> None:
     assert not is_unproven(6, sent(1, 6), *active(Pause("n2"), 2))
 
 
-def test_a_slow_disk_of_the_leader_can_be_declared() -> None:
-    disk = active(SlowDisk("n2", 300), FAULT_S, 8)
+@pytest.mark.parametrize("slow", [SlowDisk, BusyDisk])
+def test_a_slow_disk_of_the_leader_can_be_declared(slow: type[SlowDisk | BusyDisk]) -> None:
+    disk = active(slow("n2", 300), FAULT_S, 8)
     timeline = in_order(*(Started(0, node) for node in NODES), leads("n2", 0.5), *disk, ScenarioEnded(9))
     evidence = Evidence(tuple(sent(1, 8)), {}, timeline)
 

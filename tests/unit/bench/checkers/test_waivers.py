@@ -35,7 +35,7 @@ from bench.workloads.key_value import CLIENTS
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.kinds import DamagedFile, DiskLoss, FailedFsync, FullDisk, Pause
 from tests.unit.bench.checkers.expectations import entries, scanned
-from tests.unit.bench.records import NODES, active, in_order
+from tests.unit.bench.records import NODES, Reimage, active, in_order
 
 REFERENCE = Path(__file__).parents[4] / "docs/reference/results.md"
 OK = Response(Outcome.OK)
@@ -165,6 +165,7 @@ NEAR_MISSES = {
     "disk error: a hang": run(*FSYNC, ShutDown(20, "n1", -9, EIO, forced=True)),
     "damaged files: another node's": run(*active(DamagedFile("n2"), 1, 2), EXIT),
     "damaged files: an empty disk since": run(*DAMAGE, *active(DiskLoss("n1"), 3, 4), EXIT),
+    "damaged files: an empty disk by a new fault": run(*active(Reimage("n1"), 3, 4), EXIT),
     "damaged files: back in service": run(*DAMAGE, *WRITES, EXIT),
     "damaged files: SIGSEGV": run(*DAMAGE, SEGFAULT),
     "damaged node: no damage": run(*failed_recovery(RecoveryOutcome.SERVED_WITHOUT_DAMAGED_NODES)),

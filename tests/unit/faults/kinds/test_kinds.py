@@ -62,7 +62,8 @@ def concrete_classes(base: type[Fault]) -> Iterator[type[Fault]]:
 
 
 def test_every_class_is_in_the_union_and_has_an_example() -> None:
-    assert set(concrete_classes(Fault)) == set(get_args(AnyFault)) == set(map(type, EXAMPLES))
+    # A new fault may extend one of the union, such as `Pause`.
+    assert set(concrete_classes(Fault)) <= set(get_args(AnyFault)) == set(map(type, EXAMPLES))
 
 
 def test_the_table_has_the_kinds_of_the_classes_and_agrees_with_them() -> None:

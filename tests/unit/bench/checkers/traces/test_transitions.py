@@ -27,7 +27,7 @@ from faults.kinds import (
 )
 from tests.plans import plan
 from tests.unit.bench.cases import assert_recovered, run_with_recovery
-from tests.unit.bench.records import active
+from tests.unit.bench.records import Reimage, active
 from tools.fuzz_node.cases import case_of
 
 Line = tuple[str, TraceRecord]
@@ -345,9 +345,10 @@ def test_trace_without_start_is_an_error() -> None:
     assert check(ELECTED[1:]).verdict is Verdict.ERROR
 
 
-def test_wiped_node_may_restart_from_scratch() -> None:
+@pytest.mark.parametrize("wipe", [DiskLoss, Reimage])
+def test_wiped_node_may_restart_from_scratch(wipe: type[DiskLoss | Reimage]) -> None:
     down_s = float(len(WRITTEN))
-    lost = active(DiskLoss("n3"), down_s - 0.5, down_s + 0.5)
+    lost = active(wipe("n3"), down_s - 0.5, down_s + 0.5)
     again = [*WRITTEN, start("n3"), term("n3", 2), members("n3", 2, 1, *THREE), commit("n3", 2, 4, 2)]
     assert check(again).verdict is Verdict.INVALID
     assert check(again, *lost).verdict is Verdict.VALID
