@@ -174,7 +174,7 @@ def test_a_violation_ends_the_measurement_of_failovers_and_fails_the_checkup(pro
     assert "snapshot for a lagging node: not measured" in output
     assert "the report is runs/doctor/" in output
     assert "bench shrink runs/doctor/" in output.splitlines()[-1]
-    assert "file=" not in project.run("bench show last --as-test")
+    assert not re.search(r"\bfile=", project.run("bench show last --as-test"))  # Its rounds are built in.
 
 
 def mistake(name: str, old: str, new: str, step: str, *shown: str, is_long: bool = True) -> object:
