@@ -13,6 +13,7 @@ Modules
   `syscalls` (the interceptor) and `disk` (power loss and damage). `bench.backends.live` implements the interfaces with
   them.
 * `host`: the few things that differ between Linux and other systems, such as macOS.
+* `locks`: thread locks that Ctrl-C or a time limit cannot leave held.
 
 Effects on TCP
 --------------

@@ -7,9 +7,10 @@ fault recomputes the sum, so it never undoes another fault, even an identical on
 from __future__ import annotations
 
 import contextlib
-import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Generic, Protocol, TypeVar
+
+from faults import locks
 
 
 class Summable(Protocol):
@@ -32,7 +33,7 @@ class ActiveFaults(Generic[T, S]):
     def __init__(self, targets: Iterable[T], healthy: S, enforce: Callable[[Mapping[T, S]], None]) -> None:
         self.states: Mapping[T, S] = dict.fromkeys(targets, healthy)
         """The combined effect on each target. A change replaces the mapping, so readers need no lock."""
-        self.lock = threading.RLock()
+        self.lock = locks.RLock()
         self._effects: dict[T, list[S]] = {target: [] for target in self.states}
         self._healthy = healthy
         self._enforce = enforce

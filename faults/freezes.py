@@ -13,6 +13,7 @@ import threading
 from collections.abc import Callable, Iterator
 from typing import NamedTuple, TypeVar
 
+from faults import locks
 from faults.background import background_thread
 from faults.host import host
 from faults.unpatched import time
@@ -44,7 +45,7 @@ class Clock:
         self._watchers = 0
         self._last_s = (0.0, 0.0)
         """The last readings of the monotonic clock and of `host.BOOT_CLOCK`."""
-        self._lock = threading.RLock()  # A signal handler may read the clock.
+        self._lock = locks.RLock()  # A signal handler may read the clock.
 
     def read(self) -> tuple[float, float]:
         """Return the monotonic time, and the total seconds in which this process did not run, as after Ctrl-Z."""

@@ -12,7 +12,6 @@ import contextlib
 import ctypes
 import os
 import sys
-import threading
 import warnings
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
@@ -21,6 +20,8 @@ from importlib import import_module
 from importlib.util import find_spec, module_from_spec, spec_from_file_location
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
+
+from faults import locks
 
 LOOPBACK = "127.0.0.1,localhost,127.0.0.0/8"
 PRIVATE_PREFIX = "_raft_bench_"
@@ -55,7 +56,7 @@ def private_import(name: str) -> Any:
 
 def reference_counted(change: Callable[[], Iterator[None]]) -> Callable[[], contextlib.AbstractContextManager[None]]:
     """Like `contextmanager`, for overlapping blocks: the first entry runs the setup, the last exit the cleanup."""
-    lock = threading.Lock()
+    lock = locks.Lock()
     undo = contextlib.ExitStack()
     blocks = 0
 

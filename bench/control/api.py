@@ -30,6 +30,7 @@ from bench.control.dashboard.pages import PAGE, cluster_blueprint, page_blueprin
 from bench.control.dashboard.recent import WINDOW_S
 from bench.control.lifecycle import StopRequests
 from bench.core.timeline import DumpReason
+from faults import locks
 from faults.errors import describe_os_error
 
 TOKEN_PATH = "/token"
@@ -77,7 +78,7 @@ class ControlServer:
             app, map=self._sockets, sockets=[listener], threads=THREADS, ident=None, asyncore_use_poll=True
         )
         self._thread = threading.Thread(target=self._server.run, name="control", daemon=True)
-        self._waking = threading.Lock()
+        self._waking = locks.Lock()
         """Held while `stop` writes to the loop's pipe. A loop that is already awake would close the pipe too early."""
         self._thread.start()
 

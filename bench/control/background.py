@@ -1,12 +1,12 @@
 """Workloads that a user starts on a running cluster."""
 
-import threading
 from typing import Any
 
 from bench.cluster.backend.protocol import ClientGroup
 from bench.cluster.cluster import Cluster
 from bench.core.operations import Access
 from bench.core.workload import Rate
+from faults import locks
 from faults.phrases import counted
 
 RATE_WINDOW_S = 1.0
@@ -21,7 +21,7 @@ class BackgroundWorkload:
         self._cluster = cluster
         self._group: ClientGroup | None = None
         self._state = IDLE
-        self._lock = threading.Lock()
+        self._lock = locks.Lock()
 
     def start(self, workload: str, clients: int, rate_per_s: float) -> None:
         """Start or replace the clients; `rate_per_s` is per client. Raises UserError for an unknown workload."""

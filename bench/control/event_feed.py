@@ -3,7 +3,6 @@
 import itertools
 import os
 import re
-import threading
 from collections import deque
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,6 +10,7 @@ from typing import NamedTuple
 
 from bench.core.text.events import of_timeline
 from bench.core.timeline import FaultBegan, Record, Timeline
+from faults import locks
 
 LINE = re.compile(r"(\S+) +(\d+\.\d+) ([A-Z]+) +\S+: (.*)")
 """The first line of a `bench.backends.live.log` record: node, time, level, message."""
@@ -39,7 +39,7 @@ class EventFeed:
         self._faults: dict[int, FaultBegan] = {}
         self._events: deque[FeedEvent] = deque(maxlen=MAX_EVENTS)
         self._numbers = itertools.count(1)
-        self._lock = threading.Lock()
+        self._lock = locks.Lock()
         for record in timeline:
             self._on_record(record)
         timeline.listeners.append(self._on_record)

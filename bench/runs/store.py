@@ -27,7 +27,6 @@ import itertools
 import os
 import re
 import shutil
-import threading
 import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
@@ -45,6 +44,7 @@ from bench.core.timeline import AnyRecord, Record
 from bench.core.verdict import CheckResult, combined
 from bench.runs.manifest import FORMAT, Manifest
 from bench.workloads import parse_history
+from faults import locks
 from faults.disk.file_system import why_unsuitable
 from faults.errors import UserError, error_at_line, require_utf8
 from faults.kinds.base import Name
@@ -121,7 +121,7 @@ class Recording:
         self.toxiproxy_log = self.folder / "toxiproxy.log"
         self.prometheus_log = self.folder / "prometheus.log"
         self.prometheus_folder = self.folder / "prometheus"
-        self._lock = threading.Lock()
+        self._lock = locks.Lock()
         self._over = False
         self._ended_s: float | None = None
         self._final_sizes: dict[Path, int] = {}

@@ -23,6 +23,7 @@ from weakref import WeakSet
 
 import psutil
 
+from faults import locks
 from faults.host import host
 from faults.links import LOCALHOST, Address
 from faults.network.sockets import TCPI_BYTES_SENT, socket_owners
@@ -49,7 +50,7 @@ class DirectTraffic:
 
     def __init__(self, *, marks_actions: bool) -> None:
         self._marks_actions = marks_actions
-        self._lock = threading.Lock()
+        self._lock = locks.Lock()
         self._nodes: Mapping[Address, str] = {}
         """The node of each watched address."""
         self._is_relay: Callable[[int], bool] = lambda inode: False

@@ -15,6 +15,7 @@ import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
+from faults import locks
 from faults.errors import without_colours
 from faults.processes.managed import ManagedProcess, launch_program
 from faults.syscalls.interceptor import SyscallInterceptor
@@ -117,7 +118,7 @@ class ProgramProcess:
         self._partial_lines: dict[int, bytes] = {}
         """The unfinished last line of each source, by file descriptor."""
         self._log_files = LogFiles(log_files, home, self._output)
-        self._pipe_lock = threading.Lock()
+        self._pipe_lock = locks.Lock()
         self.name = name
         self._stream = stream
         self._log(f"runs as: {shlex.join(argv)}".replace("\n", "\\n"))

@@ -16,12 +16,11 @@ import math
 import os
 import random
 import stat
-import threading
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 
-from faults import freezes
+from faults import freezes, locks
 from faults.disk.chunk_file import ChunkFile
 from faults.disk.data_loss import DataLoss, DiskModel
 from faults.disk.folder_trees import Inode, Tree, differences, inode_of, list_folder, rebuild, synced_tree, walk
@@ -58,7 +57,7 @@ class SyncTracker:
         self.model = model
         self._max_bytes = max_bytes
         self._began_s = time.time() - FILE_CLOCK_LAG_S
-        self._lock = threading.RLock()
+        self._lock = locks.RLock()
         self._files: dict[Inode, TrackedFile] = {}
         self._memory_bytes = 0
         self._chunk_file: ChunkFile | None = None

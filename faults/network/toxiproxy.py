@@ -7,7 +7,6 @@ copy of the library.
 
 import contextlib
 import socket
-import threading
 from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass
 from functools import cached_property, partial
@@ -16,7 +15,7 @@ from typing import Any, TypeVar
 
 import psutil
 
-from faults import freezes
+from faults import freezes, locks
 from faults.errors import UserError
 from faults.host import host
 from faults.links import Address, Route
@@ -48,7 +47,7 @@ class ToxiproxyError(UserError):
 
 Toxiproxy = private_import("toxiproxy").Toxiproxy
 APIConsumer = private_import("toxiproxy.api").APIConsumer
-_ADDRESS_LOCK = threading.RLock()
+_ADDRESS_LOCK = locks.RLock()
 _REQUESTS = Requests()
 replace(private_import("toxiproxy.api"), "requests", _REQUESTS, version="toxiproxy-python 0.1.1")
 

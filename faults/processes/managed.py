@@ -20,14 +20,13 @@ import socket
 import subprocess
 import sys
 import tempfile
-import threading
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 import psutil
 
-from faults import freezes
+from faults import freezes, locks
 from faults.host import host
 from faults.processes import proc, supervisor
 from faults.processes.private_multiprocessing import CONTEXT, Finalize, start_forkserver, wait
@@ -39,7 +38,7 @@ from faults.unpatched import existing_folder, time
 
 CHILD_MODULES = ("faults.processes.managed", "faults.processes.syscall_probe")
 """The modules that children would otherwise import at each start."""
-SPAWN_LOCK = threading.RLock()
+SPAWN_LOCK = locks.RLock()
 """Held during a start, so that no other child inherits the new child's descriptors."""
 
 STOP_DEADLINE_S = 20.0
@@ -159,7 +158,7 @@ class ManagedProcess:
         self._name = process.name
         _SUPERVISOR_PIDS.add(process.pid)
         self._control = control
-        self._pid_lock = threading.Lock()
+        self._pid_lock = locks.Lock()
         self._pid: int | None = None
         self._is_paused = False
         self._is_paused_by_user = False

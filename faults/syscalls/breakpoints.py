@@ -10,7 +10,7 @@ from collections.abc import Callable
 from functools import lru_cache
 from pathlib import Path
 
-from faults import freezes
+from faults import freezes, locks
 from faults.disk.file_syscalls import FileSyscall
 from faults.processes import proc
 from faults.syscalls import seccomp
@@ -40,7 +40,7 @@ class Breakpoint:
             self.due_s += HOLD_S
         self._thread = 0
         self._is_decided = threading.Event()
-        self._lock = threading.Lock()
+        self._lock = locks.Lock()
 
     def stop(self, call: Syscall) -> bool:
         """Suspend the process at this syscall, unless the breakpoint has expired. Return whether to run the call."""

@@ -3,12 +3,12 @@
 A bypass is reported when one node sends to an address at which another node listens. An open socket is not enough.
 """
 
-import threading
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 from ipaddress import ip_address
 from typing import NamedTuple
 
+from faults import locks
 from faults.host import host
 from faults.links import CLIENT, LOCALHOST, Link, Route
 from faults.network.sockets import FIRST_EPHEMERAL_PORT, SocketAddress
@@ -37,7 +37,7 @@ class Bypasses:
         self._intercepted: set[str] = set()
         """The nodes whose connections the interceptor sees. It misses those of a 32-bit program."""
         self._reported: set[tuple[Link, str]] = set()
-        self._lock = threading.Lock()
+        self._lock = locks.Lock()
         self.add_routes(routes)
 
     def add_routes(self, routes: Collection[Route]) -> None:

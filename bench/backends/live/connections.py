@@ -1,10 +1,10 @@
 """A connection pool with one connection per client and node."""
 
-import threading
 from collections.abc import Callable
 
 from bench.core.operations import Request, Response
 from bench.systems.protocol import Connection
+from faults import locks
 
 MAX_IDLE = 128
 """The idle connection limit. A scenario may create a client for every request, and nodes limit their connections."""
@@ -18,7 +18,7 @@ class Connections:
         self._idle: dict[tuple[int, str], Connection] = {}
         """Least recently used first."""
         self._closed = False
-        self._lock = threading.Lock()
+        self._lock = locks.Lock()
 
     def call(self, client: int, node: str, request: Request) -> Response:
         with self._lock:

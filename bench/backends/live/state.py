@@ -1,6 +1,5 @@
 """The state that all parts of a live cluster share."""
 
-import threading
 from collections.abc import Collection
 from pathlib import Path
 from typing import Protocol
@@ -13,7 +12,7 @@ from bench.core.case import Plan
 from bench.core.evidence import Evidence
 from bench.core.timeline import BenchFroze
 from bench.systems.spec import SystemSpec
-from faults import freezes
+from faults import freezes, locks
 from faults.unpatched import time
 
 DISCARD_INTERVAL_S = 5.0
@@ -65,7 +64,7 @@ class LiveState(ClusterState):
         """How long evidence stays in memory. Tests and the recovery phase read it there, so they need it unlimited."""
         self._discarded_s = 0.0
         self._freezes_noted = len(freezes.periods())
-        self._freezes_lock = threading.Lock()
+        self._freezes_lock = locks.Lock()
 
     def read_clock(self) -> tuple[float, float]:
         """Return the seconds since the run began, and the total seconds that the bench was frozen, as by a suspend."""

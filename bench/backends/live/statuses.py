@@ -1,7 +1,6 @@
 """Recording of the nodes' statuses and state digests, from periodic polls and from all other queries."""
 
 import contextlib
-import threading
 from collections.abc import Callable, Sequence
 from functools import partial
 
@@ -10,6 +9,7 @@ from msgspec.structs import replace
 from bench.cluster.backend.protocol import Backend
 from bench.core.errors import NoDigestError
 from bench.core.timeline import DigestFailed, StateDigest, Status, StatusUnreadable, Timeline
+from faults import locks
 from faults.errors import UserError
 from faults.links import CLIENT, UP, Link
 
@@ -41,7 +41,7 @@ class StatusLog:
         """The index and the nodes of the last digests."""
         self._without_digest: set[str] = set()
         self._unreadable: dict[str, bool] = {}
-        self._lock = threading.Lock()
+        self._lock = locks.Lock()
 
     def record(self, status: Status, incarnation: object) -> None:
         """Add the status to the timeline if it, the node's process (`incarnation`) or the leader has changed."""

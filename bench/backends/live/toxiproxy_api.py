@@ -5,7 +5,6 @@ the shortest change is in the timeline when the user's call returns, and an idle
 """
 
 import socket
-import threading
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import partial
@@ -18,6 +17,7 @@ from msgspec.structs import replace
 from bench.cluster.backend.injector import Injector
 from bench.core.steps import Command, Heal, Inject
 from bench.core.timeline import BenchFailed, Remark, Timeline
+from faults import locks
 from faults.kinds import AnyFault, LinkFault
 from faults.links import Link
 from faults.network.proxies import ToxiproxyNetwork
@@ -37,7 +37,7 @@ class ToxiproxyApi:
         self.recording: Callable[[], AbstractContextManager[list[Command]]] = lambda: nullcontext([])
         """Returns a context manager that collects a change's commands. An interactive run stores them for replay."""
         self._timeline = timeline
-        self._lock = threading.Lock()
+        self._lock = locks.Lock()
         self._is_closed = False
 
     def serve(self, network: ToxiproxyNetwork, source: str, port: int) -> None:

@@ -8,6 +8,7 @@ from functools import partial
 from bench.backends.live.node import LiveNode
 from bench.cluster.backend.protocol import Watch
 from bench.core.timeline import Timeline, Triggered
+from faults import locks
 from faults.active import ActiveFaults
 from faults.disk.file_syscalls import FileSyscall
 from faults.nodes import NodeState
@@ -29,7 +30,7 @@ class Triggers:
         self._armed: list[Watch] = []
         self._firing: dict[Watch, threading.Thread] = {}
         self._errors: dict[Watch, BaseException] = {}
-        self._lock = threading.Lock()
+        self._lock = locks.Lock()
 
     @contextlib.contextmanager
     def armed(self, watch: Watch) -> Iterator[None]:

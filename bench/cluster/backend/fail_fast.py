@@ -13,6 +13,7 @@ from bench.core.errors import FailFastError
 from bench.core.evidence import Evidence
 from bench.core.timeline import FaultBegan, FaultEnded, Record, RoundEnded, Timeline
 from bench.core.verdict import CheckResult, Verdict
+from faults import locks
 from faults.unpatched import time
 
 POLL_S = 1.0
@@ -48,7 +49,7 @@ class FailFastMonitor:
         self._evidence = evidence
         self._policy = FailFastPolicy()
         self._test_thread = threading.get_ident()
-        self._lock = threading.Lock()
+        self._lock = locks.Lock()
         self._clean_until_s = 0.0
         self._due_s = 0.0
         self._announced: list[CheckResult] = []

@@ -2,7 +2,6 @@
 
 import contextlib
 import itertools
-import threading
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import AbstractContextManager
@@ -17,6 +16,7 @@ from bench.core.analysis.membership import MemberState
 from bench.core.errors import NoSuchNodeError, UnsupportedError, WaitTimeoutError
 from bench.core.status import members_of
 from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded, ScenarioEnded, ScenarioFailed, select
+from faults import locks
 from faults.disk.file_syscalls import FileSyscall
 from faults.errors import UserError
 from faults.keep_on_failure import KeepOnFailure
@@ -76,7 +76,7 @@ class Injector:
         self._injections: list[Injection] = []
         self._unentered: dict[object, str] = {}
         self._numbers = itertools.count()
-        self._lock = threading.Lock()
+        self._lock = locks.Lock()
         self.hit_wait_s = 0.0
         """The limit of `await_first_hit`. Rounds have none, because their timing matters."""
         self.why_refusing: Callable[[], str] = str

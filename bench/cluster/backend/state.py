@@ -1,6 +1,5 @@
 """The state that a backend shares with its parts. It is created before them, and depends on none."""
 
-import threading
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from enum import Enum, auto
@@ -15,6 +14,7 @@ from bench.core.history import History, HistoryRecord
 from bench.core.operations import Request
 from bench.core.status import NodeStatus, view_of
 from bench.core.timeline import KeysExposed, Record, Timeline, ViewsPolled
+from faults import locks
 
 
 class Recorder(Protocol):
@@ -81,10 +81,10 @@ class ClusterState:
         if self.recorder:
             self.timeline.listeners.append(self.recorder.add_to_timeline)
         self._last_views: ViewsPolled | None = None
-        self._views_lock = threading.Lock()
+        self._views_lock = locks.Lock()
         self._named_keys: set[str] = set()
         self._has_other_client = False
-        self._keys_lock = threading.Lock()
+        self._keys_lock = locks.Lock()
 
     @property
     def now_s(self) -> float:

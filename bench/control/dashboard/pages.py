@@ -9,7 +9,6 @@ All but the page require the control API's token.
 """
 
 import math
-import threading
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -24,6 +23,7 @@ from bench.control.commands import Commands
 from bench.control.dashboard.recent import RecentActivity
 from bench.control.dashboard.violations import RunningChecks
 from bench.workloads import WORKLOADS
+from faults import locks
 from faults.unpatched import time
 
 T = TypeVar("T")
@@ -60,7 +60,7 @@ def with_cache(
     An expensive value is kept long enough that computing takes only the fraction `cpu_budget` of the time, by `clock`.
     That extension never exceeds the time since `version()` changed, because the effects of a change can appear late.
     """
-    lock = threading.Lock()
+    lock = locks.Lock()
     cached: dict[int, T] = {}  # The latest value only, by its version.
     due_s = 0.0
     changed_s = -math.inf
