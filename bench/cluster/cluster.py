@@ -355,7 +355,7 @@ class Cluster:
         return self._begin_on(nodes, PowerLoss)
 
     def pause(self, nodes: Nodes) -> Nodes:
-        """Freeze `nodes` with SIGSTOP."""
+        """Pause `nodes` with SIGSTOP."""
         return self._begin_on(nodes, Pause)
 
     def resume(self, nodes: Nodes) -> Nodes:

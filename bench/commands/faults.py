@@ -165,7 +165,7 @@ def power_loss_command(nodes: tuple[str, ...], name: str) -> None:
 @cluster_command("pause leader", *TRIGGERS)
 @click.argument("nodes", nargs=-1, required=True)
 def pause_command(nodes: tuple[str, ...], name: str) -> None:
-    """Freeze NODES with SIGSTOP, simultaneously."""
+    """Pause NODES with SIGSTOP, simultaneously."""
     _inject(name, Pause(_victims(name, nodes)))
 
 

@@ -102,7 +102,7 @@ class Kind(NamedTuple):
     disrupts: bool = False
     """With `slows`: whether even a follower under it may delay the leader, as by needless elections."""
     halts: bool = False
-    """Whether a correct node may freeze or exit under it."""
+    """Whether a correct node may hang or exit under it."""
     drops_packets: bool = False
     """Whether it always drops packets silently, so that TCP's backoff outlasts it."""
     damages_files: bool = False
@@ -126,7 +126,7 @@ KINDS = {
         "a node is killed during an fsync, leaving a partial write", needs_interceptor=True, stops=True, severity=6
     ),
     "shutdown": Kind("a node stops gracefully", stops=True, on_applications=True, severity=6),
-    "pause": Kind("a node is frozen", on_applications=True, is_basic=True, halts=True, severity=4),
+    "pause": Kind("a node is paused", on_applications=True, is_basic=True, halts=True, severity=4),
     "cut": Kind("a link carries nothing", is_basic=True, severity=1),
     "delay": Kind("a link has more latency", slows=True, is_latency=True),
     "bandwidth": Kind("a link has less bandwidth", slows=True),

@@ -284,7 +284,7 @@ class DamagedFile(Stop, frozen=True):
 
 
 class Pause(NodeFault, frozen=True):
-    """A freeze of all the node's processes with SIGSTOP. They continue when the fault ends.
+    """A pause of all the node's processes with SIGSTOP. They continue when the fault ends.
 
     The node's connections stay open, and its clocks keep running, as in a long garbage collection. Needs ``pause``.
 
@@ -292,7 +292,7 @@ class Pause(NodeFault, frozen=True):
     """
 
     node: Names
-    """One node, or several that freeze at one instant."""
+    """One node, or several that are paused at one instant."""
 
     kind = "pause"
     state = "paused"
