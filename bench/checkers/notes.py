@@ -29,6 +29,7 @@ from bench.core.timeline import (
     NoPacketDrops,
     Overloaded,
     PortTaken,
+    Probed,
     RecoveryBegan,
     RecoveryFinished,
     RecoveryOutcome,
@@ -321,8 +322,9 @@ def _proxy_notes(result: CheckResult, evidence: Evidence, since_s: float, at_s: 
 def _hung_client_note(evidence: Evidence, at_s: float) -> str | None:
     """Return a note on the first request that ignored its timeout. Its client then sent nothing more."""
     timeout_s = evidence.settings.client_timeout_s
+    probes = {probed.client for probed in evidence.records(Probed)}  # They may wait until the deadline.
     for op in evidence.history:
-        if math.isinf(op.completed_s) and op.invoked_s + timeout_s + HUNG_MARGIN_S < at_s:
+        if op.client not in probes and math.isinf(op.completed_s) and op.invoked_s + timeout_s + HUNG_MARGIN_S < at_s:
             waited = f"client {op.client} waited for {op.node} past its timeout of {timeout_s:g} s"
             return f"{waited}; if that is your own client in `cluster.record`, set a timeout on its connection"
     return None

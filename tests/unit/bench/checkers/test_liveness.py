@@ -432,6 +432,14 @@ def test_pending_requests_are_unserved_and_a_hung_client_is_a_note(timeout_s: fl
     assert ("past its timeout" in "".join(result.notes)) == is_hung
 
 
+@pytest.mark.parametrize(("probe", "is_hung"), [(0, False), (9, True)])
+def test_a_pending_probe_is_no_hung_client(probe: int, is_hung: bool) -> None:
+    pending = [Operation(0, op.node, PUT, LOST, op.invoked_s, math.inf) for op in requests()]
+    result = check(*pending, timeline=[Probed(2.0, "n1", probe)], traces=LED, settings=Settings(client_timeout_s=1))
+    assert result.verdict == Verdict.OUTAGE
+    assert ("past its timeout" in "".join(result.notes)) == is_hung
+
+
 def test_the_suggested_line_covers_no_longer_outage_and_no_other_fault() -> None:
     history, pause = requests(2, 14) + requests(14, 30, OK), active(Pause("n3"), 1.0)
     expected = suggested(check_history(history, *pause))
