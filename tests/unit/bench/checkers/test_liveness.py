@@ -241,6 +241,22 @@ def test_an_exit_does_not_excuse_an_outage_long_before_it() -> None:
     assert check(timeline=[Exited(29.0, "n1", 1), Exited(29.0, "n2", 1)]).verdict is Verdict.OUTAGE
 
 
+@pytest.mark.parametrize(
+    ("fault", "verdict"),
+    [
+        (FullDisk("n2"), Verdict.OUTAGE),
+        (FailedFsync("n2"), Verdict.OUTAGE),
+        (SlowDisk("n2", 500), Verdict.SKIPPED),
+        (Pause("n2"), Verdict.SKIPPED),
+    ],
+    ids=["full_disk", "failed_fsync", "slow_disk", "pause"],
+)
+def test_an_exit_at_a_disk_error_does_not_excuse_the_outage_before_it(fault: AnyFault, verdict: Verdict) -> None:
+    """A disk error shows that n2 was still alive. Under another fault, it may have been dying before the deadline."""
+    timeline = [Killed(1.0, "n3"), *active(fault, 12.0), Exited(12.5, "n2", 1)]
+    assert check(timeline=timeline).verdict is verdict
+
+
 @pytest.mark.parametrize("why", HEALED)
 def test_healed_fault_excuses_nothing(why: str) -> None:
     started = up(n1=[event_at(3.0, "start")])
