@@ -168,6 +168,20 @@ def test_a_local_read_that_shows_no_key_on_any_node_is_an_error(mistake: str, fu
     assert "store.toml, such as `local_path`" in run.decisive.reason
 
 
+def test_a_local_read_that_was_only_too_early_is_no_error(tmp_path: Path) -> None:
+    def test(cluster: Cluster) -> None:
+        assert cluster.client("n2").get("price").value is None
+        cluster.put("price", "10")
+
+    # With `get_all` and without `cas`, the comparison itself needs no local read of a single key.
+    system = write_config(tmp_path, "def get_all(db, keys): ...", 'unsupported = ["cas"]')
+    with in_place_of_processes(partial(Follower, "correct")):
+        run = run_test(test, tmp_path / "runs", system=str(system), diagnose=False)
+
+    assert run.verdict is Verdict.VALID, explain(run.stored)
+    assert not why_skipped(run)
+
+
 @pytest.mark.parametrize("behaviour", ["stops", "is_a_witness"])
 def test_a_copy_that_applies_nothing_more_is_an_outage(behaviour: str, tmp_path: Path) -> None:
     run = run_with(behaviour, tmp_path)
