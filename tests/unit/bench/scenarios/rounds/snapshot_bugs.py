@@ -37,6 +37,24 @@ def omit_the_counter(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(KeyValueStore, "replace", restore_from_keys)
 
 
+def miscount_after_an_install(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Give wrong versions to the writes that follow an installed snapshot. A restart replays them correctly."""
+    apply = KeyValueStore.apply
+    restore = KeyValueStore.replace
+    miscounting: set[KeyValueStore] = set()
+
+    def apply_with_wrong_version(store: KeyValueStore, index: int, command: Command) -> Result:
+        return apply(store, index - 1 if store in miscounting else index, command)
+
+    def restore_and_miscount(store: KeyValueStore, other: KeyValueStore) -> None:
+        if store.items():  # A node that restarts has an empty store.
+            miscounting.add(store)
+        restore(store, other)
+
+    monkeypatch.setattr(KeyValueStore, "apply", apply_with_wrong_version)
+    monkeypatch.setattr(KeyValueStore, "replace", restore_and_miscount)
+
+
 def serialize_the_live_state(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(KeyValueStore, "copy", lambda store: store)
 

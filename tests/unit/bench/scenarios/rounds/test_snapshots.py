@@ -62,6 +62,14 @@ def test_a_node_that_cannot_install_a_large_snapshot_is_not_cured_by_a_smaller_o
     assert run_round("large_snapshot", tmp_path).verdict is Verdict.OUTAGE
 
 
+def test_wrong_writes_after_an_installed_snapshot_are_found_before_a_restart_repairs_them(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    snapshot_bugs.miscount_after_an_install(monkeypatch)
+    run = run_round("large_snapshot", tmp_path)
+    assert run.verdict is Verdict.INVALID, explain(run.stored)
+
+
 def largest_value(run: Run) -> int:
     return max(len(op.request.value) for op in run.stored.evidence().history if isinstance(op.request, Put))
 
