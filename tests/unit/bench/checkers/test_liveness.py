@@ -51,6 +51,7 @@ from faults.kinds import (
     AnyFault,
     Bandwidth,
     ClockDrift,
+    ClockJump,
     Cut,
     Delay,
     DiskLoss,
@@ -579,6 +580,27 @@ def test_a_kind_of_fault_is_checked_by_its_row_of_the_table_and_not_by_its_class
     on_a_follower = active(PacketLoss(links=links("n1->n3", "n3->n1", "n2->n3", "n3->n2"), loss=0.5), since_s=1)
     leader = Status(0.5, "n1", since_s=0.5, role="Leader", term=1)
     assert check_history(requests(since_s=2), leader, *on_a_follower).verdict is verdict
+
+
+SLOW_FAULTS: dict[str, Callable[[str], AnyFault]] = {
+    "delay": lambda node: Delay(sources=(node,), latency_ms=500),
+    "bandwidth": lambda node: Bandwidth(sources=(node,), rate_kib_s=8),
+    "slow_disk": lambda node: SlowDisk(node, 500),
+    "packet_loss": lambda node: PacketLoss(sources=(node,), loss=0.5),
+    "clock_jump": lambda node: ClockJump(node, 60),
+    "clock_drift": lambda node: ClockDrift(node, 0.2),
+}
+
+
+@pytest.mark.parametrize("kind", SLOW_FAULTS)
+def test_a_slow_fault_excuses_an_outage_only_if_it_can_delay_the_leader(kind: str) -> None:
+    def verdict_with_fault_on(node: str) -> Verdict:
+        fault = SLOW_FAULTS[kind](node)
+        return check_history(requests(), Status(0.5, "n1", 0.5, "Leader", 1), *active(fault, 1)).verdict
+
+    may_cause_elections = kind in ("packet_loss", "clock_jump", "clock_drift")
+    assert verdict_with_fault_on("n1") is Verdict.SKIPPED
+    assert verdict_with_fault_on("n3") is (Verdict.SKIPPED if may_cause_elections else Verdict.OUTAGE)
 
 
 @pytest.mark.parametrize("slow", [Delay, Congestion])
