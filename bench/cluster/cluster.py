@@ -815,8 +815,9 @@ class Cluster:
 
             cluster.share_keys("visits", "session:*")
 
-        The checks and the final reads skip these keys for the whole run. A ``*`` matches any text. Without arguments,
-        it declares that your clients change no further key of the bench, so a wrong one is INVALID instead of an ERROR.
+        For the whole run, the checks accept any value of these keys, and the final reads skip them. The bench's own
+        writes to them must still get increasing version numbers. A ``*`` matches any text. Without arguments, it
+        declares that your clients change no further key of the bench, so a wrong one is INVALID instead of an ERROR.
         """
         self.timeline.record(KeysShared(self.now_s, keys))
 
