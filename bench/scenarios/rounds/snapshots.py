@@ -41,6 +41,10 @@ STATE_BYTES = 6 << 20
 """Even when compressed, this exceeds the 4 MiB at which gRPC refuses a message by default."""
 VALUE_SIZES = (64 << 10, 16 << 10, 4 << 10)
 """The sizes of the values in a large state. The next one is tried if the system refuses a write."""
+STEP_BYTES = 512 << 10
+"""A large state grows by this much at a time."""
+SLOW_WRITE_S = 1.0
+"""A write is slow if it takes longer than this, or than a quarter of the client timeout."""
 MAX_LARGE_KEYS = 8192
 """More keys would take too long to write, and to read in the recovery phase."""
 COMPARED_KEYS = 128
@@ -131,10 +135,14 @@ def large_snapshot(cluster: Cluster, context: RoundContext) -> None:
     context.mode = Mode.REFUSE  # Held appends would make the snapshot needless.
     context.partition(node)
     cluster.wait_for_writes(1, on=others)
-    writes = write_large_state(cluster, context, context.choose_leader(others), new_name(cluster, "large"))
+    writes, is_slow = write_large_state(cluster, context, context.choose_leader(others), new_name(cluster, "large"))
     keys = [write.request.objects[0] for write in writes if write.ok]
-    is_large = not missing_bytes(writes)
-    context.observe(f"the system accepts {STATE_BYTES >> 20} MiB of values", is_large)
+    is_large = not (is_slow or missing_bytes(writes))
+    precondition = f"the system accepts {STATE_BYTES >> 20} MiB of values"
+    if is_slow:
+        written_mib = (STATE_BYTES - missing_bytes(writes)) / (1 << 20)
+        precondition += f" (its writes became slow, so the round stopped at {written_mib:.1f} MiB)"
+    context.observe(precondition, is_large)
     if is_large:
         since_s = cluster.now_s
         try:
@@ -264,17 +272,37 @@ def read_as_leader(cluster: Cluster, context: RoundContext, node: str, keys: Seq
         send_all(cluster, node, [Get(key, Freshness.LINEARIZABLE) for key in keys])
 
 
-def write_large_state(cluster: Cluster, context: RoundContext, leader: str, prefix: str) -> list[Operation]:
-    """Write `STATE_BYTES` of random values, or as many as the system accepts, and return all attempts."""
+def write_large_state(
+    cluster: Cluster, context: RoundContext, leader: str, prefix: str
+) -> tuple[list[Operation], bool]:
+    """Write up to `STATE_BYTES` of random values in steps. Return all attempts, and whether the writes became slow.
+
+    It stops at the first slow step. A correct store may save its whole state at each change, and more data would then
+    cause an outage that looks like the effect of the round's cut.
+    """
     writes: list[Operation] = []
     limit = context.load.max_value_bytes or VALUE_SIZES[0]
+    deadline_s = cluster.now_s + MAX_SENDING_S
     for size in sorted({min(size, limit) for size in VALUE_SIZES}, reverse=True):
-        count = min(math.ceil(missing_bytes(writes) / size), MAX_LARGE_KEYS)
-        numbers = range(len(writes), len(writes) + count)
-        values = [base64.urlsafe_b64encode(context.rng.randbytes(size)).decode()[:size] for _ in numbers]
-        puts = [Put(f"{prefix}-{number}", value) for number, value in zip(numbers, values, strict=True)]
-        writes += send_all(cluster, leader, puts)
-    return writes
+        while missing_bytes(writes) and len(writes) < MAX_LARGE_KEYS:
+            count = math.ceil(min(missing_bytes(writes), STEP_BYTES) / size)
+            numbers = range(len(writes), min(len(writes) + count, MAX_LARGE_KEYS))
+            values = [base64.urlsafe_b64encode(context.rng.randbytes(size)).decode()[:size] for _ in numbers]
+            puts = [Put(f"{prefix}-{number}", value) for number, value in zip(numbers, values, strict=True)]
+            step = send_all(cluster, leader, puts)
+            writes += step
+            if cluster.now_s >= deadline_s or are_slow(cluster, step):
+                return writes, True
+            if not all(write.ok for write in step):
+                break
+    return writes, False
+
+
+def are_slow(cluster: Cluster, writes: Sequence[Operation]) -> bool:
+    """Return whether most of the writes were slow, or a slow one was not served, as after a timeout."""
+    slow_s = min(SLOW_WRITE_S, cluster.plan.settings.client_timeout_s / 4)
+    slow = [write for write in writes if write.completed_s - write.invoked_s > slow_s]
+    return 2 * len(slow) > len(writes) or not all(write.is_final for write in slow)
 
 
 def missing_bytes(writes: Iterable[Operation]) -> int:

@@ -2,11 +2,14 @@
 
 from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
 from bench.backends.simulated.backend import SimulatedBackend
+from bench.backends.simulated.network import SimulatedLink
+from bench.backends.simulated.requests import ClientCall
 from bench.backends.simulated.simulator import Simulator
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.operations import Outcome, Request, Response
@@ -102,4 +105,30 @@ def test_a_system_is_not_blamed_for_refusing_large_values(
     run = run_round("large_snapshot", tmp_path)
 
     assert not run.verdict.is_failure, explain(run.stored)
+    assert bool(run.coverage.preconditions_met) == is_large
+
+
+@pytest.mark.parametrize(("latency_s", "is_large"), [(0.1, True), (1.5, False), (60, False)])
+def test_a_large_state_stops_growing_once_its_writes_are_slow(
+    latency_s: float, is_large: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    send = SimulatedLink.send
+    sizes = []
+
+    def delay_beyond_1_mib(link: SimulatedLink, message: Any) -> None:
+        if isinstance(message, ClientCall) and isinstance(message.request, Put) and len(message.request.value) > 4000:
+            sizes.append(len(message.request.value))
+            if sum(sizes) > 1 << 20:
+                link.engine.after(latency_s, lambda late: send(link, late), message)
+                return
+        send(link, message)
+
+    monkeypatch.setattr(SimulatedLink, "send", delay_beyond_1_mib)
+
+    run = run_round("large_snapshot", tmp_path)
+
+    assert not run.verdict.is_failure, explain(run.stored)
+    assert sum(sizes) == (6 << 20 if is_large else 3 << 19)
+    (result,) = run.coverage.results
+    assert ("its writes became slow" in result.unmet_precondition) != is_large
     assert bool(run.coverage.preconditions_met) == is_large
