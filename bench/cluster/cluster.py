@@ -68,6 +68,8 @@ TRIGGER_WAIT_S = 20.0
 POLL_S = 0.015
 """The minimum poll interval of `wait`. It is short so that rounds can act in the middle of an election."""
 MAX_POLL_S = 10 * POLL_S
+SLOW_POLL_S = 1.0
+"""How late the result of a wait with an exact limit may be. A silent node slows a poll of statuses by up to 0.8 s."""
 MAX_REDIRECTS = 5
 """One redirect reaches the leader, and each election adds one. More are a loop."""
 CLOCK_UNITS = ("weeks", "days", "hours", "minutes", "seconds", "milliseconds", "microseconds")
@@ -565,10 +567,7 @@ class Cluster:
             (operation,) = self.wait_until(attempt, what, timeout_s)
         finally:
             self.retried_calls.remove(call)
-        took_s = self.backend.clock.awake_s - since_s
-        limit_s = self._exact_limit_s(timeout_s)
-        if limit_s and took_s > limit_s:  # The last attempt began in time, and waited for its response.
-            raise WaitTimeoutError(f"timed out after {limit_s:g} s waiting until: {what}; it took {took_s:.1f} s")
+        self._raise_if_late(since_s, what, timeout_s)  # The last attempt began in time, and waited for its response.
         return operation
 
     def _resolve_among(self, among: Collection[str] | None, key: str = "") -> Sequence[str]:
@@ -847,6 +846,8 @@ class Cluster:
         Nothing fails if the condition never holds, and ``--timeout-scale`` does not apply. If the condition is
         required, use `wait_until`. The last poll is at the deadline, so a zero or negative duration polls once.
 
+        This is no way to test a time limit: a condition that blocks still returns its value, however late.
+
         A poll that uses the `value` of a failed request has no result. Unless a later poll holds, the wait then raises
         that UserError, because None would claim that the condition never held.
         """
@@ -885,9 +886,12 @@ class Cluster:
         limit, and any limit in a round, also has the scale of the system config, and counts from when restarted nodes
         and healed links should be up.
 
+        The wait never interrupts a condition that blocks. If its value comes over a second after an exact limit, that
+        is a timeout too, which says how long it took. The second allows for a silent node, which slows every poll of
+        the statuses. Under any other limit, and with ``timeout_s=0``, a poll counts however long it takes.
+
         A node's crash ends the wait with NodeCrashedError, except in a round, which restarts the node. A poll that uses
-        the `value` of a failed request is repeated, and a timeout then says so. A poll that begins in time counts,
-        however long it takes.
+        the `value` of a failed request is repeated, and a timeout then says so.
         """
         self.injector.keep_on_failure.run_deferred()
         last_failure: FailedRequestError | None = None
@@ -902,7 +906,10 @@ class Cluster:
 
         try:
             if (exact_s := self._exact_limit_s(timeout_s)) is not None:
-                return self.backend.wait_until(poll, what, exact_s, is_exact=True)[0]
+                since_s = self.backend.clock.awake_s
+                (result,) = self.backend.wait_until(poll, what, exact_s, is_exact=True)
+                self._raise_if_late(since_s, what, timeout_s, allowance_s=SLOW_POLL_S)
+                return result
             return self._wait_until(poll, what, self.default_timeout_s if timeout_s is None else timeout_s)[0]
         except WaitTimeoutError as error:
             if last_failure:
@@ -914,6 +921,13 @@ class Cluster:
         if timeout_s is None or self.stated_timeout_scale is None:
             return None
         return timeout_s * self.stated_timeout_scale
+
+    def _raise_if_late(self, since_s: float, what: str, timeout_s: float | None, allowance_s: float = 0) -> None:
+        """Raise WaitTimeoutError if a wait that began at `since_s` on the awake clock has exceeded its exact limit."""
+        took_s = self.backend.clock.awake_s - since_s
+        limit_s = self._exact_limit_s(timeout_s)
+        if limit_s and took_s > limit_s + allowance_s:
+            raise WaitTimeoutError(f"timed out after {limit_s:g} s waiting until: {what}; it took {took_s:.1f} s")
 
     def _wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float) -> T:
         return self.backend.wait_until(condition, what, timeout_s)

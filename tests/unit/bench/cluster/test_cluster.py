@@ -402,3 +402,31 @@ def test_a_response_after_a_stated_limit_is_a_timeout(timeout_s: float, is_late:
         if is_late:
             expectations.enter_context(pytest.raises(WaitTimeoutError, match="it took 2"))
         cluster.put("price", "12", timeout_s=timeout_s)
+
+
+@pytest.mark.parametrize(
+    ("timeout_s", "scale", "blocks_s", "is_late"),
+    [
+        pytest.param(2, 1, 10, True, id="late"),
+        pytest.param(2, 1, 3.1, True, id="just beyond the allowance"),
+        pytest.param(2, 1, 2.9, False, id="a slow poll"),
+        pytest.param(2, 5, 10, False, id="the test's own scale"),
+        pytest.param(2, None, 10, False, id="a round's limit"),
+        pytest.param(0, 1, 10, False, id="a single poll"),
+        pytest.param(None, 1, 30, False, id="the default limit"),
+    ],
+)
+def test_a_condition_that_blocks_past_a_stated_limit_is_a_timeout(
+    timeout_s: float | None, scale: float | None, blocks_s: float, is_late: bool
+) -> None:
+    with SimulatedCluster(plan(1)) as cluster, ExitStack() as expectations:
+        cluster.stated_timeout_scale = scale
+
+        def blocks() -> bool:
+            cluster.wait(blocks_s)
+            return True
+
+        assert cluster.wait(2, until=blocks)
+        if is_late:
+            expectations.enter_context(pytest.raises(WaitTimeoutError, match=f"after 2 s .*it took {blocks_s:.1f} s"))
+        assert cluster.wait_until(blocks, timeout_s=timeout_s)
