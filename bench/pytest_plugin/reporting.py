@@ -17,7 +17,7 @@ from bench.core.verdict import CheckResult, Verdict, distinct_violations
 from bench.pytest_plugin.options import OPTIONS
 from bench.report import terminal
 from bench.report.brief import brief
-from bench.report.log_excerpts import read_log
+from bench.report.log_excerpts import application_excerpts, read_log
 from bench.report.run_view import RunView
 from bench.runs.checking import DATA_NOT_CHECKED, NO_DATA
 from bench.runs.runner import Run
@@ -69,13 +69,15 @@ def attach(
         item.add_report_section("call", "cluster", "\n".join(lines))
 
 
-def attach_events(item: pytest.Item, evidence: Callable[[], Evidence], since_s: float) -> None:
-    """With -rP, add the faults and events of a passing test from `since_s` until its recovery phase to its report."""
+def attach_events(item: pytest.Item, run: Run, evidence: Callable[[], Evidence], since_s: float) -> None:
+    """With -rP, add a passing test's events and its applications' last lines, from `since_s` to its recovery phase."""
     if set("PA").isdisjoint(item.config.getoption("reportchars", "")):
         return
     whole = evidence()
     until_s = max((began.at_s for began in whole.records(RecoveryBegan)), default=whole.end_s)
     lines = event_listing.lines(whole.until(until_s), since_s)
+    log = [line for line in read_log(run.stored) if line.at_s >= since_s]
+    lines += terminal.sections(application_excerpts(log, whole.until(until_s), None))
     item.add_report_section("call", "cluster", "\n".join(["faults and events, in seconds from the start", *lines]))
 
 

@@ -421,7 +421,7 @@ def report(
         decisive = replace(decisive, details=())  # Pytest prints the traceback of the test's own exception.
     reporting.attach(item, run, decisive, evidence, has_headline=not fails)
     if not decisive.verdict.is_failure:
-        reporting.attach_events(item, evidence, since_s)
+        reporting.attach_events(item, run, evidence, since_s)
     for result in run.results:
         if result.check == REAL_PARTITIONS:
             warnings.warn(result.reason, stacklevel=1)

@@ -91,3 +91,18 @@ def test_it(cluster):
     assert not cluster.injector.active()
 """
     assert "1 passed" in run_pytest(tests, "--pdb")
+
+
+def test_with_rp_a_passing_test_shows_the_last_lines_of_its_own_applications(run_pytest: Callable[..., str]) -> None:
+    tests = """
+pytestmark = pytest.mark.cluster(nodes=1)
+
+@pytest.mark.parametrize("name", ["alice", "bob"])
+def test_it(shared_cluster, name):
+    shared_cluster.spawn(name, ["sh", "-c", "echo $0 | tr a-z A-Z; exec sleep 100", name]).wait_for_line()
+"""
+    first, _, second = run_pytest(tests, "-rP").partition("_ test_it[bob] _")
+    assert "the last lines of alice" in first
+    assert "ALICE" in first
+    assert "BOB" in second
+    assert "ALICE" not in second
