@@ -9,7 +9,7 @@ from bench.cluster.backend.protocol import Backend
 from bench.core.errors import WaitTimeoutError
 from bench.core.steps import PART
 from faults.arguments import converts_method_arguments
-from faults.errors import UserError
+from faults.errors import UserError, without_colours
 from faults.kinds.base import ANY, ROLES, Seconds
 from faults.links import CLIENT
 
@@ -18,6 +18,8 @@ RESERVED = (*ROLES, ANY, CLIENT, "all", "bench", "operator")
 """Names that commands and reports use for something else."""
 LINES_SHOWN = 20
 """The lines of output that an error quotes: enough for most stack traces."""
+PYTHON_FRAME = re.compile(r'(?P<margin> [ |]*)File ".*", line \d+(, in .+)?')
+"""A frame of a Python traceback. The margin has bars within an exception group."""
 
 
 class Waits(Protocol):
@@ -68,6 +70,9 @@ class Process(str):
 
         The search begins after the line that the last call returned. With `new`, only lines that the program prints
         from now on count. Raises `WaitTimeoutError`, at once if the program has exited without such a line.
+
+        The source code that a Python traceback quotes never matches. Other error output can, so anchor the pattern,
+        as in ``"^served"``.
         """
         program = self._backend.processes.program(self)
         try:
@@ -88,7 +93,7 @@ class Process(str):
             lines = program.lines()
             while searched < len(lines):
                 searched += 1
-                if regex.search(lines[searched - 1]):
+                if regex.search(lines[searched - 1]) and not _is_quoted_source(lines, searched - 1):
                     return True
             if has_exited:
                 problem = f"{self} exited with status {program.exit_code} while waiting until: {what}"
@@ -122,6 +127,17 @@ class Process(str):
                 error.application = str(self)
                 error.args = ("\n  ".join([str(error), *self._backend.stacks.of_application(self)]),)
             raise
+
+
+def _is_quoted_source(lines: Sequence[str], index: int) -> bool:
+    """Return whether the line is indented below a frame of a Python traceback. Python 3.13 can quote several lines."""
+    for above in reversed(range(index)):
+        if frame := PYTHON_FRAME.fullmatch(without_colours(lines[above])):
+            indent = frame["margin"] + "  "
+            return all(line.startswith(indent) for line in lines[above + 1 : index + 1] if line.strip())
+        if lines[above][:1].strip():
+            break
+    return False
 
 
 def describe_output(lines: Sequence[str]) -> str:

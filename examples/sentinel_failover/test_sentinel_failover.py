@@ -17,10 +17,10 @@ COUNTER = Path(__file__).with_name("counter.js")
 def test_the_counter_follows_a_failover(cluster: Cluster, variant: str) -> None:
     old = cluster.wait_for_leader()
     counter = cluster.spawn("counter", ["node", COUNTER, "{sentinel:all}", variant])
-    counter.wait_for_line("counted")
+    counter.wait_for_line("^counted")
 
     with cluster.network.isolated(old, clients=True):  # As if its cable were pulled: no connection is closed.
         new = cluster.wait_for_leader(other_than=old)
         before = len(counter.lines)
-        counts_again = cluster.wait(6, until=lambda: any("counted" in line for line in counter.lines[before:]))
+        counts_again = cluster.wait(6, until=lambda: any(line.startswith("counted") for line in counter.lines[before:]))
         assert counts_again, f"the counter still waits for {old}, 6 s after {new} has taken over"

@@ -242,6 +242,40 @@ def test_a_wait_for_a_line_ends_at_the_exit_and_the_name_is_free_again(cluster: 
     assert python(cluster, "print('again')").wait_for_line() == "again"
 
 
+TRACEBACKS = """\
+Traceback (most recent call last):
+  File "app.py", line 5, in <module>
+    print("served")
+  File "app.py", line 7, in main
+    log(
+    ...<2 lines>...
+
+        "served",
+    )
+  File \x1b[35m"app.py"\x1b[0m, line \x1b[35m9\x1b[0m, in \x1b[35mcoloured\x1b[0m
+    print("served")
+OSError: not served
+    served, and indented
+  + Exception Group Traceback (most recent call last):
+  |   File "app.py", line 5, in <module>
+  |     print("served")
+  | ExceptionGroup: none served (1 sub-exception)
+  File "app.py", line 3
+    print("served"
+served
+"""
+
+
+def test_the_source_in_a_traceback_is_no_line_of_the_program(cluster: Cluster) -> None:
+    alice = python(cluster, f"print({TRACEBACKS!r})")
+    assert [alice.wait_for_line("served") for _ in range(4)] == [
+        "OSError: not served",
+        "    served, and indented",
+        "  | ExceptionGroup: none served (1 sub-exception)",
+        "served",
+    ]
+
+
 def test_a_timeout_is_exact_and_uses_up_no_line(cluster: Cluster) -> None:
     """The cluster's timeout scale does not multiply it."""
     alice = python(cluster, "import time; print('first'); print('second'); time.sleep(600)")
