@@ -58,7 +58,7 @@ class EventFeed:
     def _read_timeline(self) -> Iterator[tuple[float, str, str]]:
         records = [self._unread.popleft() for _ in range(len(self._unread))]
         for event in of_timeline(records, self._faults.copy()):
-            yield event.at_s, ",".join(event.who), event.text
+            yield event.at_s, ",".join(event.who), event.predicate
 
     def _read_log(self) -> Iterator[tuple[float, str, str]]:
         with self._log.open("rb") as log:

@@ -54,6 +54,8 @@ MIN_OTHER_EVENTS = 3
 """The events, such as elections, that a shortened explanation has beside the essential ones."""
 MAX_ESSENTIAL_EVENTS = 100
 """Beyond this, as after an hour of random faults, a shortened explanation also loses its oldest faults."""
+SIMULTANEOUS_S = 0.25
+"""Similar events within this time share a line, which has the time of the first."""
 ELECTIONS = (EventKind.CAMPAIGN, EventKind.VOTE, EventKind.ELECTED, EventKind.STEPPED_DOWN)
 ALWAYS_SHOWN = (EventKind.DIVERGED, EventKind.OPERATOR, EventKind.SUMMARY)
 FAULTS = (EventKind.DOWN, EventKind.FAULT, EventKind.UP, EventKind.HEALED)
@@ -261,9 +263,8 @@ def _relevant(result: CheckResult, events: Sequence[Event]) -> Iterator[Event]:
 
 
 def _merged(events: Iterable[Event]) -> Iterator[Event]:
-    """Merge consecutive events that differ only in their node and time, except operations and repeated faults."""
-    for _, group in itertools.groupby(events, key=lambda event: event._replace(at_s=0.0, who=(), is_essential=False)):
-        similar = list(group)
+    """Merge simultaneous events that differ only in their node, except operations and repeated faults."""
+    for similar in _similar_events(events):
         nodes = [node for event in similar for node in event.who]
         is_essential = any(event.is_essential for event in similar)
         is_repeat = len(set(nodes)) < len(nodes)
@@ -271,6 +272,18 @@ def _merged(events: Iterable[Event]) -> Iterator[Event]:
             yield from similar
         else:
             yield similar[0]._replace(who=tuple(dict.fromkeys(nodes)), is_essential=is_essential)
+
+
+def _similar_events(events: Iterable[Event]) -> Iterator[list[Event]]:
+    """Group consecutive events that differ only in their node, and by at most `SIMULTANEOUS_S` in their time."""
+    for _, group in itertools.groupby(events, key=lambda event: event._replace(at_s=0.0, who=(), is_essential=False)):
+        similar: list[Event] = []
+        for event in group:
+            if similar and event.at_s - similar[0].at_s > SIMULTANEOUS_S:
+                yield similar
+                similar = []
+            similar.append(event)
+        yield similar
 
 
 # Liveness violations

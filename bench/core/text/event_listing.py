@@ -68,7 +68,8 @@ def log(evidence: Evidence, logged: Iterable[Event]) -> list[str]:
     """Return the last `LOG_LINES` of a simulated run's log: faults, state transitions and the `logged` events."""
     kinds = {record["event"] for trace in evidence.traces.values() for record in trace} - {"applied", "lease"}
     events = sorted([*_events(evidence, *kinds), *logged], key=lambda event: round(event.at_s, DECIMALS))
-    return [_line(event) for event in events[-LOG_LINES:]]
+    per_node = [event._replace(who=(node,)) for event in events for node in event.who]  # A log line has one node.
+    return [_line(event) for event in per_node[-LOG_LINES:]]
 
 
 def line(operation: Operation) -> str:
@@ -77,7 +78,7 @@ def line(operation: Operation) -> str:
 
 
 def _line(event: Event) -> str:
-    return f"{event.at_s:9.4f}  {event.who[0]:9} {event.text}"
+    return f"{event.at_s:9.4f}  {event.subject:9} {event.predicate}"
 
 
 def _events(evidence: Evidence, *traced: str) -> Iterator[Event]:

@@ -62,13 +62,21 @@ class Event(NamedTuple):
     is_essential: bool = False
     """Whether explanations always include the event, regardless of its age and of their row limit."""
 
+    @property
+    def subject(self) -> str:
+        return listed(sorted(self.who))
+
+    @property
+    def predicate(self) -> str:
+        """The `text`, in the plural if the event has several subjects."""
+        if len(self.who) > 1 and self.text.startswith("was "):
+            return f"were {self.text.removeprefix('was ')}"
+        return self.text
+
     def __str__(self) -> str:
         if self.kind in (EventKind.VIOLATION, EventKind.FAILURE):
             return f"{self.kind.upper()}: {self.text}"
-        predicate = self.text
-        if len(self.who) > 1 and predicate.startswith("was "):
-            predicate = f"were {predicate.removeprefix('was ')}"
-        return f"{listed(sorted(self.who))} {predicate}"
+        return f"{self.subject} {self.predicate}"
 
 
 class EventFormat(NamedTuple):

@@ -8,6 +8,8 @@ import pytest
 
 from bench.control.event_feed import MAX_EVENTS, TAIL_BYTES, EventFeed
 from bench.core.timeline import Killed, ScenarioEnded, Timeline
+from faults.kinds import Pause
+from tests.unit.bench.records import active
 
 LEADER_LINE = "n1      1.5000 INFO    node.driver: Leader in term 2\n"
 
@@ -50,3 +52,9 @@ def test_long_log_yields_only_its_tail(log: Path) -> None:
     events = EventFeed(log, Timeline(lambda: 0.0)).after(0)
     assert len(events) == MAX_EVENTS
     assert events[-1].message == "Leader in term 3"
+
+
+def test_a_fault_of_several_nodes_names_them_all(log: Path) -> None:
+    timeline = Timeline(lambda: 0.0)
+    timeline.record(*active(Pause(("n2", "n3")), 1.0))
+    assert EventFeed(log, timeline).after(0)[0] == (1, 1.0, "n2,n3", "were paused")

@@ -7,6 +7,8 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any
 
+import pytest
+
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Leave, Operation, Outcome, Response
 from bench.core.text.events import Event, EventKind, of_divergence, of_faults, of_traces
@@ -127,8 +129,23 @@ def test_equal_events_and_link_cuts_are_merged() -> None:
         "client could no longer send to n3",
         "n1 could no longer send to n2",
     ]
-    saves = [Event(2.0 + index, (node,), "was there", EventKind.COMMIT, (), (7,)) for index, node in enumerate(NODES)]
+    saves = [Event(2.0, (node,), "was there", EventKind.COMMIT, (), (7,)) for node in NODES]
     assert lines_of(violation(indexes=(7,)), also=saves) == ["n1, n2 and n3 were there"]
+
+
+@pytest.mark.parametrize("kind", [EventKind.DOWN, EventKind.COMMIT], ids=["essential", "inessential"])
+@pytest.mark.parametrize(
+    ("times_s", "expected"),
+    [
+        ((1.0, 1.05, 1.1), ["1.0000  n1, n2 and n3 were there"]),
+        ((0.5, 8.5, 8.55), ["0.5000  n1 was there", "8.5000  n2 and n3 were there"]),
+        ((1.0, 1.2, 1.4), ["1.0000  n1 and n2 were there", "1.4000  n3 was there"]),
+    ],
+)
+def test_only_simultaneous_events_are_merged(kind: EventKind, times_s: tuple[float, ...], expected: list[str]) -> None:
+    events = [Event(at_s, (node,), "was there", kind, (), (7,)) for at_s, node in zip(times_s, NODES, strict=True)]
+    *lines, _ = explain(events, violation(indexes=(7,))).lines()
+    assert [line.strip() for line in lines] == expected
 
 
 def test_only_one_earlier_leadership_is_shown() -> None:

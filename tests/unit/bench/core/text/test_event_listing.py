@@ -153,6 +153,12 @@ def test_the_log_has_faults_transitions_and_remarks_in_time_order() -> None:
     assert phrases == ["voted for n2 in term 2", "{disk} full", "was killed during an fsync"]
 
 
+def test_a_fault_of_several_nodes_names_them_all() -> None:
+    evidence = Evidence((), {}, tuple(active(Pause(("n2", "n3")), 1.0)))
+    assert event_listing.lines(evidence) == ["   1.0000  n2 and n3 were paused"]
+    assert event_listing.log(evidence, []) == ["   1.0000  n2        was paused", "   1.0000  n3        was paused"]
+
+
 def test_unknown_event_is_shown_raw() -> None:
     assert str(event_of(record(1.0, "invented", size=3, monotonic_s=5.0), node="n1")) == "n1 invented size=3"
 
