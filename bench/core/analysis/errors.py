@@ -2,10 +2,12 @@
 
 import re
 from collections import Counter, defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
+from bench.core.analysis.periods import fault_periods
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Response
+from bench.core.timeline import Status, Stopped
 from bench.core.verdict import CheckResult, Verdict
 
 WORD = re.compile(r"(?<![\w/-])[^\W\d]++(?:-[^\W\d]++)*+(?![\w/-])")
@@ -38,20 +40,45 @@ def prompt_error(outage: CheckResult, evidence: Evidence) -> str:
     """Return the error that a node gave at once to many requests of the outage, unless it is ordinary, or else "".
 
     Neither a busy machine nor a failover explains such an error. It does not count if another node of the outage
-    mostly hung, because a follower's refusal says nothing about its leader.
+    mostly hung, because a follower's refusal says nothing about its leader. Each system has its own words for
+    such a refusal, so the recorded roles decide whose errors count.
     """
     if outage.verdict is not Verdict.OUTAGE or outage.since_s is None or outage.at_s is None:
         return ""
     halfway_s = (outage.since_s + outage.at_s) / 2  # The first errors may be those of the fault itself.
     prompt_s = evidence.settings.client_timeout_s / 2
     unserved = [op for op in evidence.history if halfway_s <= op.invoked_s <= outage.at_s and not op.is_final]
+    refusing = _may_refuse(outage.nodes, halfway_s, outage.at_s, evidence)
     counts = Counter[str]()
     for node in outage.nodes:
         own = [op for op in unserved if op.node == node]
         prompt = [op for op in own if op.completed_s - op.invoked_s < prompt_s]
         if 2 * len(prompt) < len(own):
             return ""
+        if node in refusing:
+            continue
         for error, failed in by_error(prompt).items():
             if 3 * len(failed) > len(own) and not is_ordinary(failed[0].response):  # Reads may get another error.
                 counts[error] += len(failed)
     return next((error for error, _ in counts.most_common(1)), "")
+
+
+def _may_refuse(nodes: Sequence[str], since_s: float, until_s: float, evidence: Evidence) -> set[str]:
+    """Return those of an outage's `nodes` whose errors in the interval may only mean that they lacked a leader.
+
+    These are all that did not lead throughout. There are none if no node has ever reported the role Leader, or if the
+    leader was no part of the outage and no fault was active. Under a fault, a deposed leader may keep its last role.
+    """
+    if all(status.role != "Leader" for status in evidence.records(Status)):
+        return set()
+    leaders: set[str] = set()
+    for record in evidence.timeline:
+        if isinstance(record, Status | Stopped) and record.at_s <= until_s:
+            if isinstance(record, Stopped) or record.role != "Leader":
+                leaders.discard(record.node)
+            elif record.at_s <= since_s:
+                leaders.add(record.node)
+    has_fault = any(period.overlaps(since_s, until_s) for period in fault_periods(evidence.timeline))
+    if leaders and leaders.isdisjoint(nodes) and not has_fault:
+        return set()
+    return set(nodes) - leaders

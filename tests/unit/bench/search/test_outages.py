@@ -1,5 +1,6 @@
 """An outage is explained in the store's own words, and keeps its fault only if it needs one."""
 
+import dataclasses
 from collections.abc import Generator, Iterable
 from pathlib import Path
 
@@ -11,7 +12,7 @@ from bench.core.analysis.errors import prompt_error
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Response
-from bench.core.timeline import DumpReason, Overloaded, Record, Stack, StacksDumped, Started
+from bench.core.timeline import DumpReason, Killed, Overloaded, Record, Stack, StacksDumped, Started, Status
 from bench.core.violation import FailureSignature, StoredViolation
 from bench.report import terminal
 from bench.report.brief import brief
@@ -25,14 +26,15 @@ from bench.search.shrink import has_faults, shrink_case
 from bench.search.shrinker import advice_if_rare
 from bench.systems.spec import SystemSpec
 from bench.workloads.key_value.requests import Put
-from faults.kinds import Pause
+from faults.kinds import Cut, Pause
 from tests.recorded_runs import OK, store_run
-from tests.unit.bench.records import active, in_order
+from tests.unit.bench.records import active, in_order, links
 from tests.unit.bench.searches import bench
 
 NODES = ("n1", "n2", "n3")
 FULL = Response(Outcome.UNKNOWN, "status 500", message="table 7 is full")
 NO_LEADER = Response(Outcome.UNKNOWN, "status 503", message="no leader")
+READ_ONLY = Response(Outcome.FAILED, "status 500", message="You can't write against a read only replica.")
 TIMEOUT = Response(Outcome.UNKNOWN, "ReadTimeout")
 FAULT = active(Pause("n3"), 4, 5)
 SECRET = "s3cr3t" * 25
@@ -57,6 +59,14 @@ def stuck_in(function: str) -> StacksDumped:
     return StacksDumped(15.5, "n1", DumpReason.OUTAGE, (Stack((f"{function} (store.py:7)",), "acquire", 9),), "file")
 
 
+def role(at_s: float, node: str, name: str) -> Status:
+    return Status(at_s, node, at_s, name, None)
+
+
+LEADS = role(1, "n1", "Leader")
+DEPOSED = role(5, "n1", "Follower")
+
+
 def result_of(case: Case, stored: StoredRun) -> CaseResult:
     return CaseResult.of(case, Run.of_stored(stored))
 
@@ -69,6 +79,8 @@ def result_of(case: Case, stored: StoredRun) -> CaseResult:
         pytest.param((FULL,), (FULL._replace(message="the queue is closed"),), False, id="another error"),
         pytest.param((FULL,), (TIMEOUT,), False, id="an error and a timeout"),
         pytest.param((NO_LEADER,), (NO_LEADER,), False, id="an ordinary error"),
+        pytest.param((READ_ONLY, LEADS, DEPOSED), (READ_ONLY, LEADS, DEPOSED, BUSY), False, id="a failover"),
+        pytest.param((FULL, LEADS), (FULL, LEADS, BUSY), True, id="the leader's own error"),
         pytest.param((TIMEOUT,), (TIMEOUT,), False, id="only timeouts"),
         pytest.param((TIMEOUT, stuck_in("a")), (TIMEOUT, stuck_in("a")), True, id="the same stack"),
         pytest.param((TIMEOUT, stuck_in("a")), (TIMEOUT, stuck_in("b")), False, id="another stack"),
@@ -135,6 +147,38 @@ def test_an_error_beside_timeouts_is_no_diagnosis(hangs: tuple[str, ...], tmp_pa
 
     assert prompt_error(view.violations[0], view.evidence)
     assert not prompt_error(view.violations[0], Evidence(tuple(history), {}, view.evidence.timeline))
+
+
+@pytest.mark.parametrize(
+    ("nodes", "records", "counts"),
+    [
+        pytest.param(NODES, [], True, id="no roles"),
+        pytest.param(NODES, [role(1, "n1", "Unknown")], True, id="unknown roles"),
+        pytest.param(NODES, [LEADS], True, id="the leader gives it"),
+        pytest.param(NODES, [LEADS, DEPOSED, role(6, "n2", "Leader")], True, id="the new leader gives it"),
+        pytest.param(("n2",), [LEADS], True, id="one follower of a healthy leader"),
+        pytest.param(NODES, [LEADS, DEPOSED], False, id="no leader"),
+        pytest.param(NODES, [LEADS, DEPOSED, role(14, "n1", "Leader")], False, id="a leader only at the end"),
+        pytest.param(NODES[1:], [LEADS, Killed(5, "n1")], False, id="a killed leader"),
+        pytest.param(NODES[1:], [LEADS, *active(Pause("n1"), 5)], False, id="a paused leader"),
+        pytest.param(
+            NODES[1:], [LEADS, *active(Cut(links=links("n1->n2", "n1->n3")), 5)], False, id="a leader cut off"
+        ),
+    ],
+)
+def test_the_roles_decide_whether_an_error_is_the_stores_own(
+    nodes: tuple[str, ...], records: list[Record], counts: bool, tmp_path: Path
+) -> None:
+    view = view_of(outage(tmp_path, READ_ONLY))
+    evidence = Evidence(view.evidence.history, {}, in_order(*records))
+    assert bool(prompt_error(dataclasses.replace(view.violations[0], nodes=nodes), evidence)) == counts
+
+
+def test_the_refusals_of_followers_say_nothing_about_their_busy_leader(tmp_path: Path) -> None:
+    view = view_of(outage(tmp_path, READ_ONLY))
+    busy = Response(Outcome.UNKNOWN, "status 503")
+    history = [replace(op, response=busy) if op.node == "n1" and not op.ok else op for op in view.evidence.history]
+    assert not prompt_error(view.violations[0], Evidence(tuple(history), {}, (LEADS,)))
 
 
 def test_a_rare_finding_ends_with_what_to_try(tmp_path: Path) -> None:
