@@ -13,7 +13,7 @@ from rich.console import Console
 
 from bench import PROGRAM
 from bench.core.case import Case
-from bench.core.verdict import Anomaly, CheckResult
+from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.core.violation import StoredViolation, is_covered
 from bench.report import terminal
 from bench.report.console import print_lines, write_report
@@ -158,9 +158,11 @@ class Shrinker:
     def __init__(self, out: Console, runner: CaseRunner, failed: CaseResult, others: OtherViolations) -> None:
         self._out = out
         others.known.append(failed.wanted)
-        self._run_all = partial(replace(runner, wanted=failed.wanted).run_all, on_result=others)
+        self._run_all = partial(replace(runner, wanted=failed.wanted).run_all, on_result=self._note_attempt)
+        self._others = others
         self._found = failed
         self._smallest = failed
+        self._outage_of_load_alone: Run | None = None
 
     def shrink(self, limit_s: float, *, is_quick: bool = True, reduces: bool = True) -> tuple[CaseResult, str]:
         """Shrink for up to `limit_s` or until Ctrl-C. Return the best case's result and the command that replays it.
@@ -179,12 +181,21 @@ class Shrinker:
                 if original and (has_several_rounds(original) or not reduces):  # Otherwise it is among the fallbacks.
                     self._revert_if_not_reproduced(original, deadline_s)
         smallest = self._smallest
+        if self._outage_of_load_alone and smallest.result.verdict is Verdict.OUTAGE and has_faults(smallest.case):
+            doubt = "the load alone had an outage too, which may or may not have the same cause"
+            print_lines(self._out, f"{doubt}; see: {PROGRAM} show {self._outage_of_load_alone.stored.id}")
         # The run's ID then stands for the smallest case, unless it stands for a worse violation of that run.
         is_decisive = smallest.result == smallest.finished_run.decisive
         if smallest.case.violation and smallest.run is not found.run and is_decisive:
             store.write_atomically(smallest.finished_run.folder / store.CASE, smallest.case.to_json())
         write_report(smallest.finished_run.folder)
         return smallest, terminal.replay_command_for(_file_of(found), found.finished_run.stored.manifest)
+
+    def _note_attempt(self, attempt: CaseResult) -> None:
+        self._others(attempt)
+        run = attempt.finished_run
+        if not has_faults(attempt.case) and any(result.verdict is Verdict.OUTAGE for result in run.results):
+            self._outage_of_load_alone = run
 
     def _save(self, better: CaseResult) -> None:
         self._smallest = replace(better, case=better.case.shrunk_from(self._found.case))

@@ -1,6 +1,7 @@
 """An outage is explained in the store's own words, and keeps its fault only if it needs one."""
 
 import dataclasses
+import re
 from collections.abc import Generator, Iterable
 from pathlib import Path
 
@@ -13,12 +14,14 @@ from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.timeline import DumpReason, Killed, Overloaded, Record, Stack, StacksDumped, Started, Status
+from bench.core.verdict import CheckResult, Verdict
 from bench.core.violation import FailureSignature, StoredViolation
 from bench.report import terminal
 from bench.report.brief import brief
 from bench.report.export import export
 from bench.report.page import page
 from bench.report.run_view import view_of
+from bench.runs import store
 from bench.runs.runner import Run
 from bench.runs.store import StoredRun
 from bench.search.case_result import CaseResult
@@ -29,7 +32,7 @@ from bench.workloads.key_value.requests import Put
 from faults.kinds import Cut, Pause
 from tests.recorded_runs import OK, store_run
 from tests.unit.bench.records import active, in_order, links
-from tests.unit.bench.searches import bench
+from tests.unit.bench.searches import SHORT_SEARCH, bench, simulate_clusters
 
 NODES = ("n1", "n2", "n3")
 FULL = Response(Outcome.UNKNOWN, "status 500", message="table 7 is full")
@@ -179,6 +182,32 @@ def test_the_refusals_of_followers_say_nothing_about_their_busy_leader(tmp_path:
     busy = Response(Outcome.UNKNOWN, "status 503")
     history = [replace(op, response=busy) if op.node == "n1" and not op.ok else op for op in view.evidence.history]
     assert not prompt_error(view.violations[0], Evidence(tuple(history), {}, (LEADS,)))
+
+
+AFTER_PAUSE = CheckResult("check", Verdict.OUTAGE, "", signature=FailureSignature("no writes", faults=("pause",)))
+WITHOUT_FAULT = CheckResult("check", Verdict.OUTAGE, "", signature=FailureSignature("no writes"))
+
+
+@pytest.mark.parametrize(
+    ("found", "alone", "is_named"),
+    [
+        pytest.param(AFTER_PAUSE, WITHOUT_FAULT, True, id="an outage of unknown cause"),
+        pytest.param(AFTER_PAUSE, CheckResult("check", Verdict.VALID, ""), False, id="no outage"),
+        pytest.param(WITHOUT_FAULT, WITHOUT_FAULT, False, id="the fault is dropped"),
+    ],
+)
+def test_a_case_that_keeps_its_fault_names_the_outage_of_the_load_alone(
+    found: CheckResult, alone: CheckResult, is_named: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    results = iter([found, alone])
+    simulate_clusters(monkeypatch, lambda _: next(results, found))
+
+    _, _, result = bench(tmp_path, f"{SHORT_SEARCH} --seeds 1").output.partition("the smallest case (")
+
+    assert ("its faults: pause" in result) == (found is AFTER_PAUSE)
+    named = re.findall(r"the load alone had an outage too.* show (\S+)", result)
+    cases = [store.find(tmp_path, run).case() for run in named]
+    assert [case and has_faults(case) for case in cases] == ([False] if is_named else [])
 
 
 def test_a_rare_finding_ends_with_what_to_try(tmp_path: Path) -> None:
