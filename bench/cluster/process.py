@@ -18,8 +18,11 @@ RESERVED = (*ROLES, ANY, CLIENT, "all", "bench", "operator")
 """Names that commands and reports use for something else."""
 LINES_SHOWN = 20
 """The lines of output that an error quotes: enough for most stack traces."""
-PYTHON_FRAME = re.compile(r'(?P<margin> [ |]*)File ".*", line \d+(, in .+)?')
-"""A frame of a Python traceback. The margin has bars within an exception group."""
+PYTHON_FRAME = re.compile(r'(?P<margin>.*  )File ".*", line \d+(, in .+)?')
+"""A frame of a Python traceback. The margin may have the bars of an exception group, or a logger's prefix."""
+PYTHON_WARNING = re.compile(r".+:\d+: \w*Warning: .*")
+MAX_QUOTED_LINES = 20
+"""More lines than Python 3.13 quotes for one frame. Older versions quote one."""
 
 
 class Waits(Protocol):
@@ -71,8 +74,8 @@ class Process(str):
         The search begins after the line that the last call returned. With `new`, only lines that the program prints
         from now on count. Raises `WaitTimeoutError`, at once if the program has exited without such a line.
 
-        The source code that a Python traceback quotes never matches. Other error output can, so anchor the pattern,
-        as in ``"^served"``.
+        The source code that a plain Python traceback or warning quotes does not match. Other error output can, so
+        anchor the pattern, as in ``"^served"``.
         """
         program = self._backend.processes.program(self)
         try:
@@ -130,13 +133,14 @@ class Process(str):
 
 
 def _is_quoted_source(lines: Sequence[str], index: int) -> bool:
-    """Return whether the line is indented below a frame of a Python traceback. Python 3.13 can quote several lines."""
-    for above in reversed(range(index)):
-        if frame := PYTHON_FRAME.fullmatch(without_colours(lines[above])):
-            indent = frame["margin"] + "  "
-            return all(line.startswith(indent) for line in lines[above + 1 : index + 1] if line.strip())
-        if lines[above][:1].strip():
-            break
+    """Return whether the line is indented below a frame of a Python traceback, or directly below a warning."""
+    recent = [without_colours(line) for line in lines[max(0, index - MAX_QUOTED_LINES) : index + 1]]
+    for position in reversed(range(len(recent) - 1)):
+        below = recent[position + 1 :]
+        if frame := PYTHON_FRAME.fullmatch(recent[position]):
+            return all(line.startswith(frame["margin"] + "  ") for line in below if line)
+        if PYTHON_WARNING.fullmatch(recent[position]):
+            return len(below) == 1 and below[0].startswith("  ")
     return False
 
 

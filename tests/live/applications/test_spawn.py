@@ -260,6 +260,11 @@ OSError: not served
   |   File "app.py", line 5, in <module>
   |     print("served")
   | ExceptionGroup: none served (1 sub-exception)
+ERROR:root:  File "app.py", line 5, in <module>
+ERROR:root:    print("served")
+app.py:5: DeprecationWarning: old
+  print("served")
+  served, after a warning
   File "app.py", line 3
     print("served"
 served
@@ -268,10 +273,11 @@ served
 
 def test_the_source_in_a_traceback_is_no_line_of_the_program(cluster: Cluster) -> None:
     alice = python(cluster, f"print({TRACEBACKS!r})")
-    assert [alice.wait_for_line("served") for _ in range(4)] == [
+    assert [alice.wait_for_line("served") for _ in range(5)] == [
         "OSError: not served",
         "    served, and indented",
         "  | ExceptionGroup: none served (1 sub-exception)",
+        "  served, after a warning",
         "served",
     ]
 
