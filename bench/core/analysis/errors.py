@@ -66,19 +66,25 @@ def prompt_error(outage: CheckResult, evidence: Evidence) -> str:
 def _may_refuse(nodes: Sequence[str], since_s: float, until_s: float, evidence: Evidence) -> set[str]:
     """Return those of an outage's `nodes` whose errors in the interval may only mean that they lacked a leader.
 
-    These are all that did not lead throughout. There are none if no node has ever reported the role Leader, or if the
-    leader was no part of the outage and no fault was active. Under a fault, a deposed leader may keep its last role.
+    These are the nodes that did not lead throughout, and all nodes if some shard had no such leader. Two cases have
+    none: no node has ever reported the role Leader, or the leader was healthy and no part of the outage.
     """
-    if all(status.role != "Leader" for status in evidence.records(Status)):
+    shards = {status.key for status in evidence.records(Status) if status.role == "Leader"}
+    if not shards:
         return set()
-    leaders: set[str] = set()
+    steady: set[tuple[str, str]] = set()  # Each leader, with the key of its shard.
     for record in evidence.timeline:
-        if isinstance(record, Status | Stopped) and record.at_s <= until_s:
-            if isinstance(record, Stopped) or record.role != "Leader":
-                leaders.discard(record.node)
-            elif record.at_s <= since_s:
-                leaders.add(record.node)
+        if isinstance(record, Stopped) and record.at_s <= until_s:
+            steady -= {(record.node, key) for key in shards}
+        elif isinstance(record, Status) and record.role == "Leader" and record.at_s <= since_s:
+            steady.add((record.node, record.key))
+        elif isinstance(record, Status) and record.role != "Leader" and record.at_s <= until_s:
+            steady.discard((record.node, record.key))
+    if shards != {key for _, key in steady}:
+        return set(nodes)
+    leaders = {node for node, _ in steady}
+    # A leader that is paused or cut off may keep its role, although the others need a new one.
     has_fault = any(period.overlaps(since_s, until_s) for period in fault_periods(evidence.timeline))
-    if leaders and leaders.isdisjoint(nodes) and not has_fault:
+    if leaders.isdisjoint(nodes) and not has_fault:
         return set()
     return set(nodes) - leaders

@@ -62,12 +62,13 @@ def stuck_in(function: str) -> StacksDumped:
     return StacksDumped(15.5, "n1", DumpReason.OUTAGE, (Stack((f"{function} (store.py:7)",), "acquire", 9),), "file")
 
 
-def role(at_s: float, node: str, name: str) -> Status:
-    return Status(at_s, node, at_s, name, None)
+def role(at_s: float, node: str, name: str, key: str = "") -> Status:
+    return Status(at_s, node, at_s, name, None, key=key)
 
 
 LEADS = role(1, "n1", "Leader")
 DEPOSED = role(5, "n1", "Follower")
+TWO_SHARDS = [role(1, "n1", "Leader", "a"), role(1, "n2", "Leader", "b"), role(2, "n1", "Follower", "b")]
 
 
 def result_of(case: Case, stored: StoredRun) -> CaseResult:
@@ -160,6 +161,8 @@ def test_an_error_beside_timeouts_is_no_diagnosis(hangs: tuple[str, ...], tmp_pa
         pytest.param(NODES, [LEADS], True, id="the leader gives it"),
         pytest.param(NODES, [LEADS, DEPOSED, role(6, "n2", "Leader")], True, id="the new leader gives it"),
         pytest.param(("n2",), [LEADS], True, id="one follower of a healthy leader"),
+        pytest.param(("n1",), TWO_SHARDS, True, id="the leader of one shard gives it"),
+        pytest.param(("n1", "n3"), [*TWO_SHARDS, Killed(5, "n2")], False, id="another shard has no leader"),
         pytest.param(NODES, [LEADS, DEPOSED], False, id="no leader"),
         pytest.param(NODES, [LEADS, DEPOSED, role(14, "n1", "Leader")], False, id="a leader only at the end"),
         pytest.param(NODES[1:], [LEADS, Killed(5, "n1")], False, id="a killed leader"),
