@@ -141,7 +141,7 @@ def large_snapshot(cluster: Cluster, context: RoundContext) -> None:
     precondition = f"the system accepts {STATE_BYTES >> 20} MiB of values"
     if is_slow:
         written_mib = (STATE_BYTES - missing_bytes(writes)) / (1 << 20)
-        precondition += f" (its writes became slow, so the round stopped at {written_mib:.1f} MiB)"
+        precondition += f" in time (at {written_mib:.1f} MiB, its writes became slow or timed out)"
     context.observe(precondition, is_large)
     if is_large:
         since_s = cluster.now_s
