@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from bench.api import Cluster
+from bench.core.operations import Transfer
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.scenarios import test_basics
@@ -55,6 +56,13 @@ def leader_hands_over(cluster: Cluster) -> None:
     assert cluster.wait_for_leader() == successor
 
 
+def leader_steps_down(cluster: Cluster) -> None:
+    """Accept any successor. Vault picks the first up-to-date voter, so the node that joined last may never lead."""
+    old = cluster.wait_for_leader()
+    cluster.client(old).call(Transfer(cluster.followers(old)[0]))
+    cluster.wait_for_leader(other_than=old)
+
+
 @pytest.mark.long
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("system", [RELEASES.get(name, name) for name in SHIPPED])
@@ -64,7 +72,7 @@ def test_a_shipped_system_serves_after_a_planned_failover(system: str, tmp_path:
         pytest.skip(reason)
     if system == "consul" and SystemSpec.parse(system).definition.find_version().startswith("1.7."):
         pytest.skip("conda-forge's Consul 1.7 has no transfer")
-    run = run_test(leader_hands_over, tmp_path, system=system)
+    run = run_test(leader_steps_down if system == "vault" else leader_hands_over, tmp_path, system=system)
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
