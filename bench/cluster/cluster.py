@@ -998,7 +998,8 @@ class Cluster:
         system config, a follower may still be catching up.
 
         Some systems catch up only with the next write. From half of `timeout_s` on, this therefore writes new keys,
-        and it suffices that every member has applied one of those.
+        and it suffices that every member has applied one of those. The limit applies until the convergence is first
+        seen. The wait then lets those writes end, and checks again, so it may return seconds later.
         """
         what = "all running members have applied one log and follow one leader"
         if not self.supports("workload"):
@@ -1008,7 +1009,10 @@ class Cluster:
         if any(is_cut_off(self.backend, node) for node in running):  # No write can help that node.
             probes.postpone(math.inf)
         convergence = Convergence(self.backend, probes)
-        self.wait_until(lambda: convergence.is_reached() and not differing_views(self.backend), what, timeout_s)
+        self.wait_until(lambda: convergence.is_seen() and not differing_views(self.backend), what, timeout_s)
+        # A probe that was forwarded to a dead leader takes seconds to fail, which must not count toward the limit.
+        if not probes.are_idle or probes.has_written:
+            self.wait_until(convergence.is_reached, what)
 
     def wait_until_dropped(self, node: str, by: Sequence[str] | None = None, timeout_s: Seconds | None = None) -> None:
         """Wait up to `timeout_s` until the nodes `by` respond, and no longer list `node` as a member.

@@ -65,19 +65,24 @@ class Convergence:
         """The end of the log after an acknowledged probe, as reported by the leader and term in `_leadership`."""
 
     def is_reached(self) -> bool:
+        """Return whether the convergence `is_seen`. If so, wait for any probes in flight, and then check again."""
+        was_idle = self.probes.are_idle
+        if not self.is_seen():
+            return False
+        self.probes.finish()
+        return was_idle or self.is_seen()
+
+    def is_seen(self) -> bool:
         """Poll the nodes once, and return whether all have caught up. If not, write now and then to prompt them."""
         backend = self._backend
         probes = self.probes
-        was_idle = probes.are_idle
         if has_converged(backend):
-            probes.finish()
-            return was_idle or has_converged(backend)
+            return True
         if not probes.are_due:
             return False
         has_written = probes.has_written  # First, so that the leader's status is from after that write.
         statuses = running_statuses(backend)
         if has_written and self._has_reached_goal(statuses):
-            probes.finish()
             return True
         probes.send(lagging(statuses) if backend.supports("one_leader") else statuses)
         return False

@@ -1,5 +1,6 @@
 """No wait depends on progress that a cluster makes only with the next write, and a real outage is still found."""
 
+import math
 import random
 from collections.abc import Callable
 from dataclasses import replace
@@ -23,6 +24,8 @@ from bench.core.workload import OpGenerator, Workload, each_served
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.requests import Freshness, Get, Put
+from faults.kinds import Delay
+from faults.links import CLIENT, Link
 from tests.plans import plan
 
 Distortion = Callable[[NodeStatus, int], NodeStatus | None]
@@ -136,6 +139,47 @@ def test_the_waits_of_a_test_write_if_their_state_does_not_come(distortion: Dist
 def test_a_wait_for_convergence_fails_if_writes_do_not_help() -> None:
     with pytest.raises(WaitTimeoutError):
         distorted(followers_are_stuck).wait_until_converged()
+
+
+def converging_after(seconds: float, probe_delay_s: float) -> Cluster:
+    """Return a cluster that converges by itself after `seconds`, and whose leader gets its requests late."""
+    lags_until_s = math.inf
+
+    def lags(status: NodeStatus, _: int) -> NodeStatus:
+        return commits_with_the_next_write(status, 0) if cluster.now_s < lags_until_s else status
+
+    cluster = distorted(lags)
+    cluster.stated_timeout_scale = 1
+    cluster.begin(Delay(links=(Link(CLIENT, cluster.wait_for_leader()),), latency_ms=round(1000 * probe_delay_s)))
+    lags_until_s = cluster.now_s + seconds
+    return cluster
+
+
+@pytest.mark.parametrize("probe_delay_s", [pytest.param(1.5, id="acknowledged"), pytest.param(60, id="lost")])
+def test_a_slow_probe_is_awaited_but_does_not_count_toward_the_limit_of_a_convergence(probe_delay_s: float) -> None:
+    cluster = converging_after(1.5, probe_delay_s)
+    since_s = cluster.now_s
+
+    cluster.wait_until_converged(timeout_s=2)
+
+    assert since_s + 2 < max(op.completed_s for op in cluster.history) <= cluster.now_s
+    assert all(map(cluster.caught_up, cluster.nodes))
+
+
+def test_a_convergence_after_the_limit_is_a_timeout_although_a_probe_is_in_flight() -> None:
+    with pytest.raises(WaitTimeoutError, match="after 2 s"):
+        converging_after(2.5, probe_delay_s=60).wait_until_converged(timeout_s=2)
+
+
+def test_a_convergence_is_reached_only_once_all_members_have_applied_a_late_probe() -> None:
+    cluster = converging_after(0.5, probe_delay_s=1.5)
+    convergence = Convergence(cluster.backend, Probes(cluster.backend, WORKLOADS["keys"]))
+    convergence.probes.postpone(0)
+
+    cluster.wait_until(convergence.is_reached)
+
+    assert convergence.probes.are_idle
+    assert all(map(cluster.caught_up, cluster.nodes))
 
 
 def test_a_cluster_that_converges_by_itself_gets_no_probe() -> None:
