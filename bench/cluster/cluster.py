@@ -492,6 +492,9 @@ class Cluster:
         `among` names the nodes from which the leader must come, such as one side of a partition. If the system reports
         no leader, each node is tried. For one attempt on one node, use ``client(node).put``. No attempt begins after
         `timeout_s`. The last one is awaited, and in a test a late response raises `WaitTimeoutError` too.
+        The error names the longest failed attempt, with its node.
+
+        To time a failover, pass ``among=cluster.others(old)``. Otherwise the first attempt may wait on the old leader.
         """
         what = f"the cluster acknowledges {key} = {value}"
         return self._retry_on_leader(
@@ -552,6 +555,7 @@ class Cluster:
         """Retry `send` on the current leader until it succeeds or is rejected for good, and return that operation."""
         call = RetriedCall(access, self.backend.state.with_clients(self._resolve_among(among, key)), self.now_s)
         any_node = itertools.cycle(call.nodes)
+        failed: list[Operation] = []
 
         def attempt() -> list[Operation]:
             if self.supports("leader"):
@@ -559,15 +563,24 @@ class Cluster:
             else:
                 node = next(any_node)
             operation = send(self.client(node))
-            return [operation] if operation.is_final else []
+            if operation.is_final:
+                return [operation]
+            failed.append(operation)
+            return []
 
         since_s = self.backend.clock.awake_s
         self.retried_calls.append(call)
         try:
             (operation,) = self.wait_until(attempt, what, timeout_s)
+            self._raise_if_late(since_s, what, timeout_s)  # The last attempt began in time, and was awaited.
+        except WaitTimeoutError as error:
+            if failed:
+                longest = max(failed, key=lambda op: op.completed_s - op.invoked_s)
+                took_s = longest.completed_s - longest.invoked_s
+                error.args = (f"{error}\n  the longest failed attempt took {took_s:.1f} s: {longest!r}",)
+            raise
         finally:
             self.retried_calls.remove(call)
-        self._raise_if_late(since_s, what, timeout_s)  # The last attempt began in time, and waited for its response.
         return operation
 
     def _resolve_among(self, among: Collection[str] | None, key: str = "") -> Sequence[str]:

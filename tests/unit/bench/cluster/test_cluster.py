@@ -404,6 +404,40 @@ def test_a_response_after_a_stated_limit_is_a_timeout(timeout_s: float, is_late:
         cluster.put("price", "12", timeout_s=timeout_s)
 
 
+@pytest.mark.parametrize(("method", "arguments"), [("put", ["price", "12"]), ("read_newest", ["price"])])
+def test_a_timeout_names_the_attempt_that_waited_on_the_old_leader(method: str, arguments: list[str]) -> None:
+    with SimulatedCluster(plan(3)) as cluster:
+        cluster.stated_timeout_scale = 1
+        old = cluster.put("price", "10")
+        cluster.network.isolate(old, clients=True)
+        with pytest.raises(WaitTimeoutError, match=rf"the longest failed attempt took 8\.0 s: <client .* to {old}: "):
+            getattr(cluster, method)(*arguments, timeout_s=5)
+
+
+def test_a_timeout_names_the_longest_of_several_failed_attempts() -> None:
+    with SimulatedCluster(plan(3), left_out={"leader"}) as cluster:
+        cluster.stated_timeout_scale = 1
+        cluster.kill("n1")
+        cluster.network.isolate("n2")
+        cluster.wait(10)
+        cluster.begin(Delay(links=(Link("n2", CLIENT),), latency_ms=3000))
+        cluster.begin(Delay(links=(Link("n3", CLIENT),), latency_ms=1000))
+        with pytest.raises(WaitTimeoutError, match=r"the longest failed attempt took 3\.0 s: <client .* to n2: "):
+            cluster.put("price", "12", timeout_s=3.5)
+        assert [op.node for op in cluster.history] == ["n1", "n2", "n3"]
+
+
+def test_a_write_among_the_other_nodes_times_a_failover() -> None:
+    with SimulatedCluster(plan(3)) as cluster:
+        cluster.stated_timeout_scale = 1
+        cluster.put("price", "10")
+        with cluster.network.isolated("leader", clients=True) as old:
+            with pytest.raises(WaitTimeoutError) as too_early:
+                cluster.put("price", "11", among=cluster.others(old), timeout_s=0.01)
+            assert "failed attempt" not in str(too_early.value)
+            assert cluster.put("price", "12", among=cluster.others(old), timeout_s=5) != old
+
+
 @pytest.mark.parametrize(
     ("timeout_s", "scale", "blocks_s", "is_late"),
     [
