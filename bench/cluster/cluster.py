@@ -69,7 +69,7 @@ POLL_S = 0.015
 """The minimum poll interval of `wait`. It is short so that rounds can act in the middle of an election."""
 MAX_POLL_S = 10 * POLL_S
 SLOW_POLL_S = 1.0
-"""How late the result of a wait with an exact limit may be. A silent node slows a poll of statuses by up to 0.8 s."""
+"""How late the result of a wait with an exact limit may be. It allows for one silent node, not for several."""
 MAX_REDIRECTS = 5
 """One redirect reaches the leader, and each election adds one. More are a loop."""
 CLOCK_UNITS = ("weeks", "days", "hours", "minutes", "seconds", "milliseconds", "microseconds")
@@ -900,8 +900,9 @@ class Cluster:
         and healed links should be up.
 
         The wait never interrupts a condition that blocks. If its value comes over a second after an exact limit, that
-        is a timeout too, which says how long it took. The second allows for a silent node, which slows every poll of
-        the statuses. Under any other limit, and with ``timeout_s=0``, a poll counts however long it takes.
+        is a timeout too, which says how long it took. The second allows for one silent node. A poll requests the
+        statuses in turn, so the delays of several silent nodes add up: leave a margin of a second for each. Under any
+        other limit, and with ``timeout_s=0``, a poll counts however long it takes.
 
         A node's crash ends the wait with NodeCrashedError, except in a round, which restarts the node. A poll that uses
         the `value` of a failed request is repeated, and a timeout then says so.
