@@ -41,10 +41,17 @@ STATE_BYTES = 6 << 20
 """Even when compressed, this exceeds the 4 MiB at which gRPC refuses a message by default."""
 VALUE_SIZES = (64 << 10, 16 << 10, 4 << 10)
 """The sizes of the values in a large state. The next one is tried if the system refuses a write."""
-STEP_BYTES = 512 << 10
-"""A large state grows by this much at a time."""
-SLOW_WRITE_S = 1.0
-"""A write is slow if it takes longer than this, or than a quarter of the client timeout."""
+MIN_STEP_BYTES = 64 << 10
+MAX_STEP_BYTES = 512 << 10
+"""A large state doubles at each step, until it grows by this much at a time."""
+BASELINE_WRITES = 3
+"""The number of small writes before the first step. The fastest gives the baseline latency."""
+CONFIRMING_WRITES = 10
+"""The number of small writes in a row that must be slow. A busy machine delays some, but a large state delays all."""
+JITTER_S = 0.03
+"""A small write is slow if it takes twice the baseline latency, and this much more."""
+MAX_REFUSAL_S = 1.0
+"""A write that fails later than this, or than a quarter of the client timeout, counts as timed out and not refused."""
 MAX_LARGE_KEYS = 8192
 """More keys would take too long to write, and to read in the recovery phase."""
 COMPARED_KEYS = 128
@@ -135,22 +142,28 @@ def large_snapshot(cluster: Cluster, context: RoundContext) -> None:
     context.mode = Mode.REFUSE  # Held appends would make the snapshot needless.
     context.partition(node)
     cluster.wait_for_writes(1, on=others)
-    writes, is_slow = write_large_state(cluster, context, context.choose_leader(others), new_name(cluster, "large"))
+    with context.load.slowed():  # The fast clients would overload a store that has become slow.
+        leader = context.choose_leader(others)
+        writes, is_slow = write_large_state(cluster, context, leader, new_name(cluster, "large"))
+        is_large = not (is_slow or missing_bytes(writes))
+        precondition = f"the system accepts {STATE_BYTES >> 20} MiB of values"
+        if is_slow:
+            written_mib = (STATE_BYTES - missing_bytes(writes)) / (1 << 20)
+            precondition += f" in time (at {written_mib:.1f} MiB, its writes became slow or timed out)"
+        context.observe(precondition, is_large)
+        if not is_large:
+            context.partition()
+            discard(cluster, context, writes, cluster.nodes)
+            return
+
     keys = [write.request.objects[0] for write in writes if write.ok]
-    is_large = not (is_slow or missing_bytes(writes))
-    precondition = f"the system accepts {STATE_BYTES >> 20} MiB of values"
-    if is_slow:
-        written_mib = (STATE_BYTES - missing_bytes(writes)) / (1 << 20)
-        precondition += f" in time (at {written_mib:.1f} MiB, its writes became slow or timed out)"
-    context.observe(precondition, is_large)
-    if is_large:
-        since_s = cluster.now_s
-        try:
-            fall_behind(cluster, context, node, restart_chance=0)
-        except WaitTimeoutError:  # The system may be full. After a later timeout, a smaller state could hide the bug.
-            discard(cluster, context, writes, others)
-            raise
-        catch_up_when_idle(cluster, context, node, since_s, context.rng.sample(keys, min(len(keys), COMPARED_KEYS)))
+    since_s = cluster.now_s
+    try:
+        fall_behind(cluster, context, node, restart_chance=0)
+    except WaitTimeoutError:  # The system may be full. After a later timeout, a smaller state could hide the bug.
+        discard(cluster, context, writes, others)
+        raise
+    catch_up_when_idle(cluster, context, node, since_s, context.rng.sample(keys, min(len(keys), COMPARED_KEYS)))
     context.partition()
     discard(cluster, context, writes, cluster.nodes)
 
@@ -277,32 +290,47 @@ def write_large_state(
 ) -> tuple[list[Operation], bool]:
     """Write up to `STATE_BYTES` of random values in steps. Return all attempts, and whether the writes became slow.
 
-    It stops at the first slow step. A correct store may save its whole state at each change, and more data would then
-    cause an outage that looks like the effect of the round's cut.
+    It stops once a single small write has become much slower than at first, after a timeout, or after `MAX_SENDING_S`.
+    A correct store may save its whole state at each change, and more data would then cause an outage that looks like
+    the effect of the round's cut. A store that is slow at every size gets the whole state.
     """
     writes: list[Operation] = []
     limit = context.load.max_value_bytes or VALUE_SIZES[0]
     deadline_s = cluster.now_s + MAX_SENDING_S
+    baseline_s = min(time_small_write(cluster, leader) for _ in range(BASELINE_WRITES))
     for size in sorted({min(size, limit) for size in VALUE_SIZES}, reverse=True):
         while missing_bytes(writes) and len(writes) < MAX_LARGE_KEYS:
-            count = math.ceil(min(missing_bytes(writes), STEP_BYTES) / size)
+            written_bytes = STATE_BYTES - missing_bytes(writes)
+            step_bytes = min(max(written_bytes, MIN_STEP_BYTES), MAX_STEP_BYTES, missing_bytes(writes))
+            count = math.ceil(step_bytes / size)
             numbers = range(len(writes), min(len(writes) + count, MAX_LARGE_KEYS))
             values = [base64.urlsafe_b64encode(context.rng.randbytes(size)).decode()[:size] for _ in numbers]
             puts = [Put(f"{prefix}-{number}", value) for number, value in zip(numbers, values, strict=True)]
             step = send_all(cluster, leader, puts)
             writes += step
-            if cluster.now_s >= deadline_s or are_slow(cluster, step):
+            if cluster.now_s >= deadline_s or has_timeout(cluster, step) or has_slowed(cluster, leader, baseline_s):
                 return writes, True
             if not all(write.ok for write in step):
                 break
     return writes, False
 
 
-def are_slow(cluster: Cluster, writes: Sequence[Operation]) -> bool:
-    """Return whether most of the writes were slow, or a slow one was not served, as after a timeout."""
-    slow_s = min(SLOW_WRITE_S, cluster.plan.settings.client_timeout_s / 4)
-    slow = [write for write in writes if write.completed_s - write.invoked_s > slow_s]
-    return 2 * len(slow) > len(writes) or not all(write.is_final for write in slow)
+def time_small_write(cluster: Cluster, leader: str) -> float:
+    """Write a short value to a new key, and return the latency in seconds."""
+    write = cluster.client(leader).put(new_name(cluster, "small"), "short")
+    return write.completed_s - write.invoked_s
+
+
+def has_slowed(cluster: Cluster, leader: str, baseline_s: float) -> bool:
+    """Send small writes one by one until one is fast, and return whether all were much slower than `baseline_s`."""
+    slow_s = 2 * baseline_s + JITTER_S
+    return all(time_small_write(cluster, leader) > slow_s for _ in range(CONFIRMING_WRITES))
+
+
+def has_timeout(cluster: Cluster, writes: Sequence[Operation]) -> bool:
+    """Return whether a write failed only after a long time, unlike one that the system refused for its size."""
+    refusal_s = min(MAX_REFUSAL_S, cluster.plan.settings.client_timeout_s / 4)
+    return any(not write.is_final and write.completed_s - write.invoked_s > refusal_s for write in writes)
 
 
 def missing_bytes(writes: Iterable[Operation]) -> int:

@@ -11,13 +11,14 @@ from bench.backends.simulated.backend import SimulatedBackend
 from bench.backends.simulated.network import SimulatedLink
 from bench.backends.simulated.requests import ClientCall
 from bench.backends.simulated.simulator import Simulator
+from bench.cluster.backend.protocol import ClientGroup
 from bench.core.case import Case, PlannedRound, Rounds
-from bench.core.operations import Outcome, Request, Response
+from bench.core.operations import Operation, Outcome, Request, Response
 from bench.core.verdict import Verdict, Visibility
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_case
 from bench.scenarios.rounds import ROUNDS
-from bench.workloads.key_value.requests import Put
+from bench.workloads.key_value.requests import Delete, Put
 from tests.unit.bench.scenarios.rounds import snapshot_bugs
 from tests.unit.bench.scenarios.rounds.controls import COMPACTING
 
@@ -25,6 +26,7 @@ pytestmark = pytest.mark.usefixtures("light_load")
 
 SETTINGS = replace(COMPACTING, node=replace(COMPACTING.node, snapshot_interval_s=60))
 SEEDS = range(3)
+MIB = 1 << 20
 
 
 def run_round(name: str, runs: Path, seed: int = 0, left_out: tuple[str, ...] = ()) -> Run:
@@ -108,27 +110,95 @@ def test_a_system_is_not_blamed_for_refusing_large_values(
     assert bool(run.coverage.preconditions_met) == is_large
 
 
-@pytest.mark.parametrize(("latency_s", "is_large"), [(0.1, True), (1.5, False), (60, False)])
-def test_a_large_state_stops_growing_once_its_writes_are_slow(
-    latency_s: float, is_large: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+Latency = Callable[[float, bool], float]
+"""Returns the delay of a write in seconds, given the MiB of large values so far, and whether this value is large."""
+
+
+def delay_writes(monkeypatch: pytest.MonkeyPatch, latency: Latency) -> None:
+    """Delay each write and deletion on its way to a node."""
     send = SimulatedLink.send
-    sizes = []
+    sizes: list[int] = []
 
-    def delay_beyond_1_mib(link: SimulatedLink, message: Any) -> None:
-        if isinstance(message, ClientCall) and isinstance(message.request, Put) and len(message.request.value) > 4000:
-            sizes.append(len(message.request.value))
-            if sum(sizes) > 1 << 20:
-                link.engine.after(latency_s, lambda late: send(link, late), message)
-                return
-        send(link, message)
+    def send_late(link: SimulatedLink, message: Any) -> None:
+        if not (isinstance(message, ClientCall) and isinstance(message.request, Put | Delete)):
+            send(link, message)
+            return
+        size = len(message.request.value) if isinstance(message.request, Put) else 0
+        is_large = size > 4000
+        if is_large:
+            sizes.append(size)
+        link.engine.after(latency(sum(sizes) / MIB, is_large), lambda late: send(link, late), message)
 
-    monkeypatch.setattr(SimulatedLink, "send", delay_beyond_1_mib)
+    monkeypatch.setattr(SimulatedLink, "send", send_late)
+
+
+@pytest.mark.parametrize(
+    ("latency", "final_mib"),
+    [
+        pytest.param(lambda mib, _: mib / 20, 1, id="each write saves the whole state"),
+        pytest.param(lambda mib, _: 2 * mib, 1 / 16, id="the same on a very slow disk"),
+        pytest.param(lambda mib, is_large: 60 if is_large and mib > 1 else 0, 1, id="large writes time out"),
+        pytest.param(lambda *_: 0.6, 6, id="every write is slow"),
+        pytest.param(lambda _, is_large: 1.5 if is_large else 0, 6, id="only large writes are slow"),
+        pytest.param(lambda mib, _: 0.02 if mib else 0, 6, id="writes become a little slower"),
+    ],
+)
+def test_a_large_state_stops_growing_once_it_slows_the_writes(
+    latency: Latency, final_mib: float, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    delay_writes(monkeypatch, latency)
 
     run = run_round("large_snapshot", tmp_path)
 
     assert not run.verdict.is_failure, explain(run.stored)
-    assert sum(sizes) == (6 << 20 if is_large else 3 << 19)
+    accepted = [op.request for op in changes_of_large_keys(run) if op.ok]
+    assert sum(len(put.value) for put in accepted if isinstance(put, Put) and put.value != "short") == final_mib * MIB
     (result,) = run.coverage.results
-    assert ("its writes became slow" in result.unmet_precondition) != is_large
-    assert bool(run.coverage.preconditions_met) == is_large
+    assert (f"at {final_mib:.1f} MiB, its writes became slow" in result.unmet_precondition) == (final_mib < 6)
+    assert bool(run.coverage.preconditions_met) == (final_mib == 6)
+
+
+def test_a_few_slow_writes_do_not_stop_a_large_state(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    hiccups = iter([0.2] * 8)
+    delay_writes(monkeypatch, lambda mib, is_large: next(hiccups, 0) if mib >= 1 and not is_large else 0)
+    assert run_round("large_snapshot", tmp_path).coverage.preconditions_met
+
+
+def test_a_large_state_grows_for_at_most_30_s(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    delay_writes(monkeypatch, lambda *_: 1.5)
+
+    run = run_round("large_snapshot", tmp_path)
+
+    assert not run.verdict.is_failure, explain(run.stored)
+    assert not run.coverage.preconditions_met
+    sent_s = [op.invoked_s for op in changes_of_large_keys(run) if isinstance(op.request, Put)]
+    assert 20 < max(sent_s) - min(sent_s) < 30
+
+
+def test_the_fast_clients_rest_until_the_values_of_a_stopped_round_are_discarded(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    delay_writes(monkeypatch, lambda mib, _: 0.5 if mib >= 1 else 0)
+    client_group = SimulatedBackend.client_group
+    fast_clients: set[int] = set()
+
+    def note_fast_clients(backend: SimulatedBackend, *arguments: Any) -> ClientGroup:
+        group = client_group(backend, *arguments)
+        fast_clients.update(backend.client_timeouts_s)  # Only those have a timeout of their own.
+        return group
+
+    monkeypatch.setattr(SimulatedBackend, "client_group", note_fast_clients)
+
+    run = run_round("large_snapshot", tmp_path)
+
+    first, *_, last = changes_of_large_keys(run)
+    assert isinstance(last.request, Delete)
+    history = run.stored.evidence().history
+    meanwhile = {op.client for op in history if first.invoked_s <= op.invoked_s <= last.completed_s}
+    assert fast_clients
+    assert meanwhile.isdisjoint(fast_clients)
+
+
+def changes_of_large_keys(run: Run) -> list[Operation]:
+    changes = (op for op in run.stored.evidence().history if isinstance(op.request, Put | Delete))
+    return [op for op in changes if op.request.objects[0].startswith("large")]
