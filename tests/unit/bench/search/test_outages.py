@@ -160,6 +160,7 @@ def test_an_error_beside_timeouts_is_no_diagnosis(hangs: tuple[str, ...], tmp_pa
         pytest.param(NODES, [role(1, "n1", "Unknown")], True, id="unknown roles"),
         pytest.param(NODES, [LEADS], True, id="the leader gives it"),
         pytest.param(NODES, [LEADS, DEPOSED, role(6, "n2", "Leader")], True, id="the new leader gives it"),
+        pytest.param(NODES, [LEADS, Killed(60, "n1")], True, id="the leader is killed after the outage"),
         pytest.param(("n2",), [LEADS], True, id="one follower of a healthy leader"),
         pytest.param(("n1",), TWO_SHARDS, True, id="the leader of one shard gives it"),
         pytest.param(("n1", "n3"), [*TWO_SHARDS, Killed(5, "n2")], False, id="another shard has no leader"),
