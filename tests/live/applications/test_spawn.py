@@ -268,17 +268,20 @@ app.py:5: DeprecationWarning: old
   File "app.py", line 3
     print("served"
 served
+  File "app.py", line 1, in <module>
+  served, below a frame without source
 """
 
 
 def test_the_source_in_a_traceback_is_no_line_of_the_program(cluster: Cluster) -> None:
     alice = python(cluster, f"print({TRACEBACKS!r})")
-    assert [alice.wait_for_line("served") for _ in range(5)] == [
+    assert [alice.wait_for_line("served") for _ in range(6)] == [
         "OSError: not served",
         "    served, and indented",
         "  | ExceptionGroup: none served (1 sub-exception)",
         "  served, after a warning",
         "served",
+        "  served, below a frame without source",
     ]
 
 
