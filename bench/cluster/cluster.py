@@ -1013,7 +1013,8 @@ class Cluster:
 
         Some systems catch up only with the next write. From half of `timeout_s` on, this therefore writes new keys,
         and it suffices that every member has applied one of those. The limit applies until the convergence is first
-        seen. The wait then lets those writes end, and checks again, so it may return seconds later.
+        seen. The wait then lets those writes end, which can take a client timeout, and checks again under the default
+        limit. So it may return seconds after `timeout_s`.
         """
         what = "all running members have applied one log and follow one leader"
         if not self.supports("workload"):
@@ -1024,9 +1025,12 @@ class Cluster:
             probes.postpone(math.inf)
         convergence = Convergence(self.backend, probes)
         self.wait_until(lambda: convergence.is_seen() and not differing_views(self.backend), what, timeout_s)
-        # A probe that was forwarded to a dead leader takes seconds to fail, which must not count toward the limit.
-        if not probes.are_idle or probes.has_written:
-            self.wait_until(convergence.is_reached, what)
+        was_probing = not probes.are_idle
+        if was_probing:
+            probes.finish()  # Outside the limit: a probe that was forwarded to a dead leader takes seconds to fail.
+            probes.postpone()  # Otherwise an earlier probe would suffice, while the followers still lack the last.
+        if was_probing or probes.has_written:
+            self.wait_until(lambda: convergence.is_reached() and not differing_views(self.backend), what)
 
     def wait_until_dropped(self, node: str, by: Sequence[str] | None = None, timeout_s: Seconds | None = None) -> None:
         """Wait up to `timeout_s` until the nodes `by` respond, and no longer list `node` as a member.

@@ -155,7 +155,7 @@ def converging_after(seconds: float, probe_delay_s: float) -> Cluster:
     return cluster
 
 
-@pytest.mark.parametrize("probe_delay_s", [pytest.param(1.5, id="acknowledged"), pytest.param(60, id="lost")])
+@pytest.mark.parametrize("probe_delay_s", [1.5, 5, pytest.param(60, id="lost")])
 def test_a_slow_probe_is_awaited_but_does_not_count_toward_the_limit_of_a_convergence(probe_delay_s: float) -> None:
     cluster = converging_after(1.5, probe_delay_s)
     since_s = cluster.now_s
@@ -164,6 +164,14 @@ def test_a_slow_probe_is_awaited_but_does_not_count_toward_the_limit_of_a_conver
 
     assert since_s + 2 < max(op.completed_s for op in cluster.history) <= cluster.now_s
     assert all(map(cluster.caught_up, cluster.nodes))
+
+
+def test_the_views_must_still_agree_after_a_slow_probe(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = converging_after(1.5, probe_delay_s=60)
+    agree_until_s = cluster.now_s + 3
+    monkeypatch.setattr("bench.cluster.cluster.differing_views", lambda _: cluster.now_s > agree_until_s)
+    with pytest.raises(WaitTimeoutError):
+        cluster.wait_until_converged(timeout_s=2)
 
 
 def test_a_convergence_after_the_limit_is_a_timeout_although_a_probe_is_in_flight() -> None:
