@@ -45,7 +45,7 @@ MIN_STEP_BYTES = 64 << 10
 MAX_STEP_BYTES = 512 << 10
 """A large state doubles at each step, until it grows by this much at a time."""
 BASELINE_WRITES = 3
-"""The number of small writes before the first step. The fastest gives the baseline latency."""
+"""The number of small writes before the first step. The fastest acknowledged one gives the baseline latency."""
 CONFIRMING_WRITES = 10
 """The number of small writes in a row that must be slow. A busy machine delays some, but a large state delays all."""
 JITTER_S = 0.03
@@ -297,7 +297,8 @@ def write_large_state(
     writes: list[Operation] = []
     limit = context.load.max_value_bytes or VALUE_SIZES[0]
     deadline_s = cluster.now_s + MAX_SENDING_S
-    baseline_s = min(time_small_write(cluster, leader) for _ in range(BASELINE_WRITES))
+    first_writes = [write_small(cluster, leader) for _ in range(BASELINE_WRITES)]
+    baseline_s = min((latency_s(write) for write in first_writes if write.ok), default=0)
     for size in sorted({min(size, limit) for size in VALUE_SIZES}, reverse=True):
         while missing_bytes(writes) and len(writes) < MAX_LARGE_KEYS:
             written_bytes = STATE_BYTES - missing_bytes(writes)
@@ -315,22 +316,24 @@ def write_large_state(
     return writes, False
 
 
-def time_small_write(cluster: Cluster, leader: str) -> float:
-    """Write a short value to a new key, and return the latency in seconds."""
-    write = cluster.client(leader).put(new_name(cluster, "small"), "short")
+def write_small(cluster: Cluster, leader: str) -> Operation:
+    return cluster.client(leader).put(new_name(cluster, "small"), "short")
+
+
+def latency_s(write: Operation) -> float:
     return write.completed_s - write.invoked_s
 
 
 def has_slowed(cluster: Cluster, leader: str, baseline_s: float) -> bool:
     """Send small writes one by one until one is fast, and return whether all were much slower than `baseline_s`."""
     slow_s = 2 * baseline_s + JITTER_S
-    return all(time_small_write(cluster, leader) > slow_s for _ in range(CONFIRMING_WRITES))
+    return all(latency_s(write_small(cluster, leader)) > slow_s for _ in range(CONFIRMING_WRITES))
 
 
 def has_timeout(cluster: Cluster, writes: Sequence[Operation]) -> bool:
     """Return whether a write failed only after a long time, unlike one that the system refused for its size."""
     refusal_s = min(MAX_REFUSAL_S, cluster.plan.settings.client_timeout_s / 4)
-    return any(not write.is_final and write.completed_s - write.invoked_s > refusal_s for write in writes)
+    return any(not write.is_final and latency_s(write) > refusal_s for write in writes)
 
 
 def missing_bytes(writes: Iterable[Operation]) -> int:

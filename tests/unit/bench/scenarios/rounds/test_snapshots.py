@@ -88,21 +88,25 @@ def test_a_large_state_obeys_the_declared_limit_of_a_value(tmp_path: Path, monke
     assert largest_value(run) == 50_000
 
 
-@pytest.mark.parametrize(("limit", "is_large"), [(20_000, True), (1000, False)])
-def test_a_system_is_not_blamed_for_refusing_large_values(
-    limit: int, is_large: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def refuse_writes(monkeypatch: pytest.MonkeyPatch, is_refused: Callable[[Put], bool]) -> None:
     call = Simulator.call
 
-    def refuse_large(self: Simulator, client: int, node: str, request: Request, done: Callable[..., None]) -> None:
-        if isinstance(request, Put) and len(request.value) > limit:
+    def refuse(self: Simulator, client: int, node: str, request: Request, done: Callable[..., None]) -> None:
+        if isinstance(request, Put) and is_refused(request):
             number = self.history.invoked(client, node, request, self.engine.now)
             refused = self.history.completed(number, Response(Outcome.FAILED, "status 413"), self.engine.now)
             self.engine.after(0, done, refused)
         else:
             call(self, client, node, request, done)
 
-    monkeypatch.setattr(Simulator, "call", refuse_large)
+    monkeypatch.setattr(Simulator, "call", refuse)
+
+
+@pytest.mark.parametrize(("limit", "is_large"), [(20_000, True), (1000, False)])
+def test_a_system_is_not_blamed_for_refusing_large_values(
+    limit: int, is_large: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    refuse_writes(monkeypatch, lambda put: len(put.value) > limit)
 
     run = run_round("large_snapshot", tmp_path)
 
@@ -162,6 +166,14 @@ def test_a_few_slow_writes_do_not_stop_a_large_state(tmp_path: Path, monkeypatch
     hiccups = iter([0.2] * 8)
     delay_writes(monkeypatch, lambda mib, is_large: next(hiccups, 0) if mib >= 1 and not is_large else 0)
     assert run_round("large_snapshot", tmp_path).coverage.preconditions_met
+
+
+def test_a_quick_refusal_is_no_baseline_for_a_large_state(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    delay_writes(monkeypatch, lambda *_: 0.1)
+    refusals = iter([True])
+    refuse_writes(monkeypatch, lambda put: put.key.startswith("small") and next(refusals, False))
+    assert run_round("large_snapshot", tmp_path).coverage.preconditions_met
+    assert not list(refusals)
 
 
 def test_a_large_state_grows_for_at_most_30_s(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
