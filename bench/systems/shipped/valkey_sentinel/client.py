@@ -59,6 +59,8 @@ def is_promoted(db: Valkey) -> bool:
 
 def transfer(db: Valkey, target: dict[str, str], fields: dict[str, str]) -> None:
     """Fail over to the only replica. Sentinel alone would let the old primary acknowledge writes for 10 s more."""
+    if target["role"] == "sentinel":  # The failover would happen anyway, and the old primary would not step down.
+        raise valkey.ResponseError(f"{target['node']} is a Sentinel, and cannot become the primary")
     first, *_ = fields["members...:sentinel"].split()
     successor = Valkey(target["client.host"], int(target["client.port"]), socket_timeout=1)
     db.client_pause(5000, all=False)
