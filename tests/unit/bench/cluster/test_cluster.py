@@ -464,3 +464,13 @@ def test_a_condition_that_blocks_past_a_stated_limit_is_a_timeout(
         if is_late:
             expectations.enter_context(pytest.raises(WaitTimeoutError, match=f"after 2 s .*it took {blocks_s:.1f} s"))
         assert cluster.wait_until(blocks, timeout_s=timeout_s)
+
+
+def test_a_client_is_abandoned_once_nothing_refers_to_it() -> None:
+    with SimulatedCluster(plan(1)) as cluster:
+        kept = cluster.client(cluster.wait_for_leader())
+        first = kept.put("x", "1")
+        second = cluster.client("n1").put("x", "2")
+        assert list(cluster.backend.abandoned_clients) == [second.client]
+        del kept
+        assert list(cluster.backend.abandoned_clients) == [second.client, first.client]
