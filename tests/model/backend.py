@@ -172,7 +172,13 @@ class ModelBackend(Backend):
         self.fail_fast.raise_if_stopping()
 
     def wait_until(
-        self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0, *, is_exact: bool = False
+        self,
+        condition: Callable[[], T | None],
+        what: str,
+        timeout_s: float = 20.0,
+        *,
+        is_exact: bool = False,
+        key: str = "",
     ) -> T:
         deadline_s = self.deadline_s(timeout_s * self.plan.settings.wait_factor)
         if is_exact:

@@ -195,7 +195,13 @@ class SimulatedBackend(Backend):
                 return self.simulator.engine.run(until_s)
 
     def wait_until(
-        self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0, *, is_exact: bool = False
+        self,
+        condition: Callable[[], T | None],
+        what: str,
+        timeout_s: float = 20.0,
+        *,
+        is_exact: bool = False,
+        key: str = "",
     ) -> T:
         self._require_own_thread()
         simulator = self.simulator
@@ -211,7 +217,7 @@ class SimulatedBackend(Backend):
             if engine.now >= deadline_s:
                 states = "".join(
                     f"\n  {node}: {status or self._describe_unresponsive(node)}"
-                    for node, status in self.statuses().items()
+                    for node, status in self.statuses(key).items()
                 )
                 raise WaitTimeoutError(f"timed out after {timeout_s:g} s waiting until: {what}", states)
             next_poll_s = min(deadline_s, engine.now + POLL_S)

@@ -63,7 +63,7 @@ class RoundCluster(Cluster):
         super().recover()
         self.load_clients.restart()
 
-    def _wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float) -> T:
+    def _wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float, key: str = "") -> T:
         first_record = len(self.timeline)
         since_s = self.now_s
         long_at_s = since_s + LONG_WAIT_S
@@ -83,7 +83,7 @@ class RoundCluster(Cluster):
             return result
 
         with ExitStack() as stack:
-            return super()._wait_until(poll, what, timeout_s)
+            return super()._wait_until(poll, what, timeout_s, key)
 
     @contextmanager
     def _idling(self) -> Iterator[None]:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.api import CLIENT, Link
+from bench.api import CLIENT, Link, WaitTimeoutError
 from bench.backends.live.backend import LiveCluster
 from bench.cluster.cluster import Cluster
 from bench.control.commands import Commands
@@ -65,6 +65,24 @@ def test_the_status_shows_all_leaders_and_a_call_gets_that_of_its_key(tmp_path: 
         cluster.transfer_leadership("n3", key="a")
         assert cluster.followers("leader", key="a") == ["n2"]
         test_basics.test_three_nodes(cluster)
+
+    done = run(tmp_path, scenario)
+    assert done.verdict is Verdict.VALID, explain(done.stored)
+
+
+def test_a_timeout_lists_the_roles_in_the_shard_of_its_key(tmp_path: Path) -> None:
+    def scenario(cluster: Cluster) -> None:
+        cluster.kill("n2")
+        waits: list[Callable[[], object]] = [
+            lambda: cluster.put("a", "value", timeout_s=0.1),
+            lambda: cluster.read_newest("a", timeout_s=0.1),
+            lambda: cluster.wait_for_leader(key="a", timeout_s=0.1),
+        ]
+        for wait in waits:
+            with pytest.raises(WaitTimeoutError, match=r"(?s)for the key a.*n1: Follower, led by n2"):
+                wait()
+        with pytest.raises(WaitTimeoutError, match="n1: Leader"):
+            cluster.wait_until(lambda: False, timeout_s=0)
 
     done = run(tmp_path, scenario)
     assert done.verdict is Verdict.VALID, explain(done.stored)
