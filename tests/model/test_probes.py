@@ -1,8 +1,10 @@
 """The bench's own requests must neither cause a failure nor hide one."""
 
+import string
+
 import pytest
 
-from bench.api import Cluster, Rate, Toxic, Verdict
+from bench.api import Cluster, Operation, Rate, Toxic, Verdict, WaitTimeoutError
 from bench.core.workload import OpGenerator
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from tests.model.experiment import KEY, Experiment, FaultKind, Noise, RunExperiment, Step
@@ -116,6 +118,51 @@ def test_a_write_that_another_node_has_served_causes_no_probe(run: RunExperiment
     run(Experiment(Design(shape, fields=LEADER), (), script=write_and_rest))
 
     assert requested == {KEY}
+
+
+def test_a_wait_for_convergence_includes_every_shard(run: RunExperiment) -> None:
+    successors: list[str | None] = []
+
+    def fail_over_another_shard(cluster: Cluster) -> None:
+        key = key_of_another_shard(cluster)
+        cluster.kill(cluster.wait_for_leader(key=key))
+        with pytest.raises(WaitTimeoutError, match="no node leads the shard of"):
+            cluster.wait_until_converged(timeout_s=0.1)
+        cluster.wait_until_converged()
+        successors.append(cluster.leader(key=key))
+
+    result = run(Experiment(Design(Shape.SHARDED, fields=LEADER, election_s=1), (), script=fail_over_another_shard))
+
+    assert result.verdict is Verdict.VALID, str(result)
+    assert any(successors)
+
+
+def test_a_wait_for_convergence_prompts_a_shard_that_elects_on_demand(
+    run: RunExperiment, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    view = System.view
+    probes: list[Operation] = []
+
+    def converge_without_clients(cluster: Cluster) -> None:
+        leader = cluster.wait_for_leader(key=key_of_another_shard(cluster))
+
+        def view_until_a_write(system: System, node: str, key: str) -> tuple[str | None, set[str]]:
+            named, members = view(system, node, key)
+            return None if named == leader and not cluster.history.writes else named, members
+
+        monkeypatch.setattr(System, "view", view_until_a_write)
+        cluster.wait_until_converged(timeout_s=1)
+        probes.extend(cluster.history.writes)
+
+    design = Design(Shape.SHARDED, fields=LEADER)
+    result = run(Experiment(design, (), Noise(clients=0), sends_requests=False, script=converge_without_clients))
+
+    assert result.verdict is Verdict.VALID, str(result)
+    assert probes
+
+
+def key_of_another_shard(cluster: Cluster) -> str:
+    return next(key for key in string.ascii_lowercase if cluster.leader(key=key) != cluster.leader())
 
 
 def test_probes_that_succeed_do_not_hide_that_all_reads_of_the_test_hang(

@@ -38,6 +38,11 @@ def shard_leaders(backend: Backend) -> dict[str, str | None]:
     return {key: _leader_of(backend, key) for found in select(backend.timeline, ShardsFound) for key in found.keys}
 
 
+def leaderless_shards(backend: Backend) -> list[str]:
+    """Return one key of each shard that no running node claims to lead. The result is empty without shards."""
+    return [key for key, leader in shard_leaders(backend).items() if leader is None]
+
+
 def shard_keys(timeline: Iterable[Record], workload: Workload) -> list[str]:
     """Return one key of each shard that `find_shards` recorded, or [] if the workload cannot write a chosen key."""
     keys = (key for found in select(timeline, ShardsFound) for key in found.keys)

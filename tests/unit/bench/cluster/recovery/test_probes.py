@@ -15,6 +15,7 @@ from bench.cluster.recovery.checklist import recovery_checks_pass
 from bench.cluster.recovery.convergence import Convergence
 from bench.cluster.recovery.phase import RecoveryPhase
 from bench.cluster.recovery.probes import Probes, lacks_leader, single_write
+from bench.core.case import Settings
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Access
 from bench.core.status import NodeStatus, to_record
@@ -77,8 +78,8 @@ def a_follower_is_evicted(status: NodeStatus, _: int) -> NodeStatus:
 CORRECT = [commits_with_the_next_write, elects_on_demand, followers_stay_one_behind]
 
 
-def distorted(distortion: Distortion) -> Cluster:
-    backend = Distorted(plan(3, seed=1))
+def distorted(distortion: Distortion, settings: Settings | None = None) -> Cluster:
+    backend = Distorted(plan(3, seed=1, settings=settings or Settings()))
     backend.state.why_unsupported = lambda need: "it has none" if need == "traces" else why_not_simulated(need)
     cluster = Cluster(backend)
     backend.start_all()
@@ -141,6 +142,12 @@ def test_a_wait_for_convergence_fails_if_writes_do_not_help() -> None:
         distorted(followers_are_stuck).wait_until_converged()
 
 
+def delay_probes(cluster: Cluster, delay_s: float) -> None:
+    """Delay the requests to the leader, and make the limits of waits exact."""
+    cluster.stated_timeout_scale = 1
+    cluster.begin(Delay(links=(Link(CLIENT, cluster.wait_for_leader()),), latency_ms=round(1000 * delay_s)))
+
+
 def converging_after(seconds: float, probe_delay_s: float) -> Cluster:
     """Return a cluster that converges by itself after `seconds`, and whose leader gets its requests late."""
     lags_until_s = math.inf
@@ -149,8 +156,7 @@ def converging_after(seconds: float, probe_delay_s: float) -> Cluster:
         return commits_with_the_next_write(status, 0) if cluster.now_s < lags_until_s else status
 
     cluster = distorted(lags)
-    cluster.stated_timeout_scale = 1
-    cluster.begin(Delay(links=(Link(CLIENT, cluster.wait_for_leader()),), latency_ms=round(1000 * probe_delay_s)))
+    delay_probes(cluster, probe_delay_s)
     lags_until_s = cluster.now_s + seconds
     return cluster
 
@@ -172,6 +178,31 @@ def test_the_views_must_still_agree_after_a_slow_probe(monkeypatch: pytest.Monke
     monkeypatch.setattr("bench.cluster.cluster.differing_views", lambda _: cluster.now_s > agree_until_s)
     with pytest.raises(WaitTimeoutError):
         cluster.wait_until_converged(timeout_s=2)
+
+
+@pytest.mark.parametrize("outage_after_s", [10, 60, 120])
+def test_the_check_after_the_probes_has_time_for_more_probes(outage_after_s: float) -> None:
+    def lags_again_after_a_write(status: NodeStatus, writes: int) -> NodeStatus:
+        return followers_stay_one_behind(status, writes) if writes or cluster.now_s < converges_s else status
+
+    cluster = distorted(lags_again_after_a_write, Settings(outage_after_s=outage_after_s))
+    converges_s = cluster.now_s + 61  # The first probe is then in flight.
+    delay_probes(cluster, 3)
+
+    cluster.wait_until_converged(timeout_s=120)
+
+
+def test_the_check_after_the_probes_awaits_its_own_probes() -> None:
+    def lags_until_a_probe_is_in_flight(status: NodeStatus, writes: int) -> NodeStatus:
+        is_probing = not all(group.idle for group in cluster.backend.client_groups)
+        return status if is_probing or writes > 1 else commits_with_the_next_write(status, 0)
+
+    cluster = distorted(lags_until_a_probe_is_in_flight)
+    delay_probes(cluster, 3)
+
+    cluster.wait_until_converged(timeout_s=2)
+
+    assert all(group.idle for group in cluster.backend.client_groups)
 
 
 def test_a_convergence_after_the_limit_is_a_timeout_although_a_probe_is_in_flight() -> None:
