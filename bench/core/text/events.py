@@ -45,6 +45,7 @@ class EventKind(StrEnum):
     VIOLATION = "violation"
     FAILURE = "failure"
     """An assertion or a wait of the user's test failed."""
+    NOTE = "note"
     OTHER = "other"
 
 
@@ -343,7 +344,7 @@ def of_black_box(evidence: Evidence) -> Iterator[Event]:
                 yield from (event._replace(kind=EventKind.UP) for event in of_timeline([record]))
             started.add(record.node)
         elif isinstance(record, timeline.Remark):
-            yield Event(record.at_s, ("bench",), f"noted: {record.words}")
+            yield Event(record.at_s, ("bench",), f"noted: {record.words}", EventKind.NOTE)
 
 
 def of_reported_leaders(records: Iterable[Record]) -> Iterator[Event]:

@@ -1,5 +1,6 @@
 """The rounds that test what a snapshot holds find their bugs, and keep within a system's limits."""
 
+import math
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -12,12 +13,14 @@ from bench.backends.simulated.network import SimulatedLink
 from bench.backends.simulated.requests import ClientCall
 from bench.backends.simulated.simulator import Simulator
 from bench.cluster.backend.protocol import ClientGroup
+from bench.cluster.cluster import Cluster
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.operations import Operation, Outcome, Request, Response
 from bench.core.verdict import Verdict, Visibility
+from bench.report.causes import black_box_causes
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_case
-from bench.scenarios.rounds import ROUNDS
+from bench.scenarios.rounds import ROUNDS, snapshots
 from bench.workloads.key_value.requests import Delete, Put
 from tests.unit.bench.scenarios.rounds import snapshot_bugs
 from tests.unit.bench.scenarios.rounds.controls import COMPACTING
@@ -65,6 +68,17 @@ def test_a_node_that_cannot_install_a_large_snapshot_is_not_cured_by_a_smaller_o
 ) -> None:
     snapshot_bugs.refuse_large_snapshots(monkeypatch)
     assert run_round("large_snapshot", tmp_path).verdict is Verdict.OUTAGE
+
+
+def test_an_outage_names_the_size_of_the_large_state(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    snapshot_bugs.refuse_large_snapshots(monkeypatch)
+    run = run_round("large_snapshot", tmp_path)
+    evidence = run.stored.evidence()
+
+    events = black_box_causes(run.decisive, evidence, evidence.end_s).events
+
+    (note,) = (event for event in events if "the round writes up to 6 MiB; leave it out" in event.text)
+    assert note.is_essential, "many elections would otherwise push it off the screen"
 
 
 def test_wrong_writes_after_an_installed_snapshot_are_found_before_a_restart_repairs_them(
@@ -140,6 +154,7 @@ def delay_writes(monkeypatch: pytest.MonkeyPatch, latency: Latency) -> None:
     ("latency", "final_mib"),
     [
         pytest.param(lambda mib, _: mib / 20, 1, id="each write saves the whole state"),
+        pytest.param(lambda mib, _: 0.2 + mib / 15, 1, id="the same with a steady delay"),
         pytest.param(lambda mib, _: 2 * mib, 1 / 16, id="the same on a very slow disk"),
         pytest.param(lambda mib, is_large: 60 if is_large and mib > 1 else 0, 1, id="large writes time out"),
         pytest.param(lambda *_: 0.6, 6, id="every write is slow"),
@@ -176,6 +191,22 @@ def test_a_quick_refusal_is_no_baseline_for_a_large_state(tmp_path: Path, monkey
     assert not list(refusals)
 
 
+def test_a_slow_first_write_is_no_baseline_for_a_large_state(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    hiccups = iter([0.5])
+    delay_writes(monkeypatch, lambda mib, _: mib / 20)
+    write_small = snapshots.write_small
+
+    def write_late(cluster: Cluster, leader: str) -> Operation:
+        write = write_small(cluster, leader)
+        return replace(write, completed_s=write.completed_s + next(hiccups, 0))
+
+    monkeypatch.setattr(snapshots, "write_small", write_late)
+
+    (result,) = run_round("large_snapshot", tmp_path).coverage.results
+
+    assert "at 1.0 MiB, its writes became slow" in result.unmet_precondition
+
+
 def test_a_large_state_grows_for_at_most_30_s(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     delay_writes(monkeypatch, lambda *_: 1.5)
 
@@ -187,10 +218,11 @@ def test_a_large_state_grows_for_at_most_30_s(tmp_path: Path, monkeypatch: pytes
     assert 20 < max(sent_s) - min(sent_s) < 30
 
 
-def test_the_fast_clients_rest_until_the_values_of_a_stopped_round_are_discarded(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("slow_from_mib", [1, math.inf], ids=["stopped round", "whole round"])
+def test_the_fast_clients_rest_until_the_large_values_are_discarded(
+    slow_from_mib: float, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    delay_writes(monkeypatch, lambda mib, _: 0.5 if mib >= 1 else 0)
+    delay_writes(monkeypatch, lambda mib, _: 0.5 if mib >= slow_from_mib else 0)
     client_group = SimulatedBackend.client_group
     fast_clients: set[int] = set()
 
