@@ -14,6 +14,7 @@ MAX_WIDTH = 160
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     systems: dict[str, dict[str, str]] = defaultdict(dict)
+    operations: dict[str, dict[str, str]] = defaultdict(dict)
     others: dict[str, dict[str, str]] = {}
     green_runs: dict[str, dict[str, str]] = {}
     times_s: list[float] = []
@@ -25,6 +26,8 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
                 result += " (unexpected)"
             if "scenario" in properties:
                 systems[properties["system"]][properties["scenario"]] = result
+            elif "operation" in properties:
+                operations[properties["system"]][properties["operation"]] = result
             elif "result" in properties or not report.passed:
                 others[report.nodeid.rpartition("::test_")[2]] = {"result": result}
             if "seconds to a test" in properties:
@@ -32,7 +35,13 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
             for name, reason in properties.items():
                 if name.startswith("green "):
                     green_runs[name.removeprefix("green ")] = {"reason in limits.md": reason}
-    for heading, rows in (("system", systems), ("test", others), ("green run whose bug took effect", green_runs)):
+    tables = {
+        "system": systems,
+        "everyday use": operations,
+        "test": others,
+        "green run whose bug took effect": green_runs,
+    }
+    for heading, rows in tables.items():
         if rows:
             terminalreporter.write(table(heading, rows))
     if times_s:

@@ -1,10 +1,18 @@
 """The expected result of each scenario on each shipped system, with its default settings."""
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from bench.core.verdict import Verdict
-from tests.acceptance.symptoms import LOST_LOG_HEADER, REFUSED_LOGINS, STUCK_FOLLOWER, UNAPPLIED_WRITE, Symptom
+from tests.acceptance.symptoms import (
+    LOST_LOG_HEADER,
+    OTHER_SUCCESSOR,
+    REFUSED_LOGINS,
+    RESTARTED_AS_PRIMARY,
+    STUCK_FOLLOWER,
+    UNAPPLIED_WRITE,
+    Symptom,
+)
 
 VALID = (Verdict.VALID,)
 INVALID = (Verdict.INVALID,)
@@ -25,6 +33,8 @@ class Expectation(NamedTuple):
     """The system's entry in the table of docs/guides/your-database.md, with the reason for any verdict but VALID."""
     known_bug: Symptom | None = None
     """The only failure that the scenarios may have, on the node whose disk failed. An expected OUTAGE needs one."""
+    everyday: Mapping[str, Symptom] = {}
+    """The only failure that each everyday operation may have. The system config says which of them are skipped."""
 
 
 PASSES = Expectation()
@@ -33,6 +43,10 @@ ASYNCHRONOUS = Expectation(
     partition=INVALID,
     power_loss=VALID + INVALID,
     summary="loses writes in a partition, and sometimes in a crash: replication is asynchronous",
+)
+WITH_SENTINEL = ASYNCHRONOUS._replace(
+    summary="loses writes in a partition, and sometimes in a crash or a rolling restart: replication is asynchronous",
+    everyday={"rolling_restart": RESTARTED_AS_PRIMARY},
 )
 STUCK_PIPELINE = Expectation(
     full_disk=VALID + OUTAGE,
@@ -77,11 +91,14 @@ EXPECTATIONS = {
         "skipped",
         known_bug=REFUSED_LOGINS,
     ),
-    "redis": ASYNCHRONOUS,
+    "redis": WITH_SENTINEL,
     "redis_cluster": ASYNCHRONOUS,
     "valkey_cluster": ASYNCHRONOUS,
-    "valkey_sentinel": ASYNCHRONOUS,
-    "vault": STUCK_PIPELINE,
+    "valkey_sentinel": WITH_SENTINEL,
+    "vault": STUCK_PIPELINE._replace(
+        summary=f"{STUCK_PIPELINE.summary}; a transfer can time out, because Vault chooses the successor",
+        everyday={"transfer": OTHER_SUCCESSOR},
+    ),
     "zookeeper": Expectation(
         failed_fsync=VALID + OUTAGE,
         summary="rarely, a member [does not rejoin](../../findings/zookeeper_disk_error/README.md) "

@@ -1,4 +1,4 @@
-"""Each shipped system gets its expected result under five common faults, and its oldest version serves."""
+"""Each shipped system gets its expected result under five faults and in everyday use. Its oldest version serves."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -12,10 +12,10 @@ from bench.runs.runner import Run
 from bench.scenarios import test_basics
 from bench.systems.config.definition import load
 from bench.systems.spec import SystemSpec
-from tests.acceptance import postgres
+from tests.acceptance import everyday, postgres
 from tests.acceptance.checkout import install
 from tests.acceptance.expectations import EXPECTATIONS
-from tests.runs import run_test
+from tests.runs import marker_of, run_test
 
 Record = Callable[[str, object], None]
 
@@ -96,6 +96,28 @@ def test_a_system_gets_its_expected_verdict(name: str, scenario: str, tmp_path: 
         # Once the known bug has failed the run, the recovery phase does not wait for that node.
         results = [result for result in results if "cut short after a failure" not in result.reason]
     hidden = {result.verdict for result in results} - {run.verdict, Verdict.VALID, Verdict.SKIPPED}
+    assert not hidden, explain(run.stored)
+
+
+@pytest.mark.parametrize("name", EXPECTATIONS)
+@pytest.mark.parametrize("operation", everyday.SCENARIOS)
+def test_an_everyday_operation_works(name: str, operation: str, tmp_path: Path, record_property: Record) -> None:
+    record_property("system", name)
+    record_property("operation", operation)
+    definition = load(SystemSpec.parse(name))
+    scenario = everyday.SCENARIOS[operation]
+    is_claimed = not any(map(definition.why_unsupported, marker_of(scenario)["needs"]))
+
+    run = run_version(scenario, name, definition.config.tested_version, tmp_path)
+
+    is_waived = any(result.waived for result in run.results)
+    record_property("result", f"{run.verdict.name}, waiver" if is_waived else run.verdict.name)
+    known = EXPECTATIONS[name].everyday.get(operation)
+    if known and run.verdict is known.verdict:
+        assert known.is_in(run), explain(run.stored)
+    else:
+        assert run.verdict is (Verdict.VALID if is_claimed else Verdict.SKIPPED), explain(run.stored)
+    hidden = {result.verdict for result in run.results} - {run.verdict, Verdict.VALID, Verdict.SKIPPED}
     assert not hidden, explain(run.stored)
 
 
