@@ -20,6 +20,11 @@ def get(db: Redis, key: str, linearizable: bool) -> object:
     return db.get(key)  # Only the primary of the key's shard serves it.
 
 
+def stop(db: Redis) -> None:
+    """Shut down without SIGTERM, which can interrupt an fsync that the bench intercepts. That would be fatal."""
+    db.shutdown()
+
+
 def ready(db: Redis) -> bool:
     """Return whether the node lists a primary and a replica of each shard."""
     if db.cluster("INFO")["cluster_state"] != "ok":

@@ -28,6 +28,11 @@ def init(db: Valkey, fields: dict[str, str]) -> None:
         sentinel.sentinel_set("bench", "failover-timeout", 3000)
 
 
+def stop(db: Valkey) -> None:
+    """Shut down without SIGTERM, which can interrupt an fsync that the bench intercepts. That would be fatal."""
+    db.shutdown()
+
+
 def ready(db: Valkey, fields: dict[str, str]) -> bool:
     """Return whether each Sentinel has discovered the replica and both other Sentinels."""
     views = [Valkey.from_url(url).sentinel_master("bench") for url in fields["members...:sentinel"].split()]
