@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import NamedTuple
@@ -34,6 +34,10 @@ class Address(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.host}:{self.port}"
+
+
+DatagramFilters = Mapping[Address, Callable[[], bool]]
+"""For each UDP port of a peer, a function that returns whether to drop the next datagram."""
 
 
 class Link(NamedTuple):

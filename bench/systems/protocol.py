@@ -27,13 +27,13 @@ from bench.systems.direct_traffic import DirectTraffic
 from faults.disk.data_loss import DiskModel
 from faults.disk.power_loss import SyncTracker
 from faults.install.go_build import ReportStep
-from faults.links import Address
+from faults.links import Address, DatagramFilters
 from faults.network.child_sockets import can_guard_accepts
 from faults.processes.managed import ManagedProcess
 from faults.syscalls.accepts import AcceptGuard
 from faults.syscalls.breakpoints import FileWatcher
 from faults.syscalls.full_disk import DiskSpace
-from faults.syscalls.interceptor import DatagramFilters, SyscallInterceptor
+from faults.syscalls.interceptor import SyscallInterceptor
 
 
 @dataclass(frozen=True)

@@ -67,7 +67,7 @@ class BenchBackend(NetworkBackend):
     def launch(self, host: str, argv: Sequence[str]) -> None:
         route = self.routes[host]
         interceptor = SyscallInterceptor({route.upstream: route.listen})
-        interceptor.admits = self.network.admits
+        interceptor.sockets.admits = self.network.admits
         program = launch_program(argv, env={}, output=self._folder / "log", name=host, interceptor=interceptor)
         self._end.callback(program.kill)
         self._programs[host] = program

@@ -80,7 +80,7 @@ class LiveDisks(Disks):
         live = self._nodes[node]
         live.plan = replace(live.plan, disk_can_fill=True)
         interceptor = live.interceptor if live.pid is not None else None
-        if interceptor and interceptor.space is None:
+        if interceptor and interceptor.disk.space is None:
             self.restart(node)
 
     def expect_power_loss(self, node: str) -> None:

@@ -22,12 +22,12 @@ from faults import freezes
 from faults.active import ActiveFaults
 from faults.host import host
 from faults.kinds.mechanisms import UNCOUNTED, Hits, Links
-from faults.links import CLIENT, UP, Address, Link, LinkProxy, LinkState, Mode, Route
+from faults.links import CLIENT, UP, Address, DatagramFilters, Link, LinkProxy, LinkState, Mode, Route
 from faults.network.child_sockets import why_no_packet_drops
 from faults.network.datagrams import DatagramRelay
 from faults.network.proxies import ToxiproxyNetwork
 from faults.network.toxiproxy import ToxiproxyServer, servers_by_source
-from faults.syscalls.interceptor import DatagramFilters, SyscallInterceptor
+from faults.syscalls.interceptor import SyscallInterceptor
 
 CLIENT_BYPASS_ADVICE = (
     "start it with cluster.spawn, give its library cluster.network.address_map(), "
@@ -151,8 +151,8 @@ class LiveLinks(Links):
 
     def follow_connections(self, interceptor: SyscallInterceptor) -> None:
         """Make a program's syscall interceptor report new and half-closed connections to these links."""
-        interceptor.admits = self.proxies.admits
-        interceptor.on_half_close = self._on_half_close
+        interceptor.sockets.admits = self.proxies.admits
+        interceptor.sockets.on_half_close = self._on_half_close
 
     def _on_half_close(self, port: int) -> None:
         for route in self.proxies.routes:
@@ -301,8 +301,8 @@ class LiveLinks(Links):
         """Record traffic that avoids Toxiproxy, and so its faults. Return all links to nodes bypassed so far."""
         programs = self._programs()
         pids = {name: program.pids() for name, program in programs.items()}
-        interceptors = {name: program.interceptor for name, program in programs.items()}
-        destinations = {name: interceptor.destinations for name, interceptor in interceptors.items() if interceptor}
+        interceptors = ((name, program.interceptor) for name, program in programs.items())
+        destinations = {name: interceptor.sockets.destinations for name, interceptor in interceptors if interceptor}
         for bypass in self.bypasses.scan(pids, destinations):
             if bypass.link.target in self._nodes:
                 self._timeline.record(Bypassed(self._timeline.clock(), *bypass))

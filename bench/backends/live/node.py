@@ -55,7 +55,7 @@ class LiveNode(LiveProgram):
         self.watcher = FileWatcher(plan.data)
         self.plan = replace(plan, synced=self.synced, watcher=self.watcher)
         self.disk_hits = Counter[str]()
-        """`SyscallInterceptor.hits` of all incarnations."""
+        """`DiskHandler.hits` of all incarnations."""
         self._disk_error_s = -math.inf
         self._is_first_start = True
         self._is_port_taken = False
@@ -203,8 +203,8 @@ class LiveNode(LiveProgram):
             self.plan, self._cluster.plan, peers=peers, bootstrap=bootstrap, stream=self._cluster.log
         )
         if interceptor := self.interceptor:
-            interceptor.hits = self.disk_hits
-            interceptor.on_disk_error = self._record_disk_error
+            interceptor.disk.hits = self.disk_hits
+            interceptor.disk.on_disk_error = self._record_disk_error
         self.enforce_on_disk(HEALTHY, self.faults)
 
     def note_version(self) -> None:
@@ -301,8 +301,8 @@ class LiveNode(LiveProgram):
         interceptor = self.interceptor
         if interceptor is None:
             return
-        if interceptor.space is not None:
-            interceptor.space.is_full = state.disk_full
-        interceptor.extra_s = state.disk_latency_ms / 1000
+        if interceptor.disk.space is not None:
+            interceptor.disk.space.is_full = state.disk_full
+        interceptor.disk.extra_s = state.disk_latency_ms / 1000
         if state.fsync_fails != previous.fsync_fails:
-            interceptor.fails_next = state.fsync_fails
+            interceptor.disk.fails_next = state.fsync_fails

@@ -82,7 +82,7 @@ def outcomes(folder: Path, calls: list[str], *, is_full: bool = True) -> tuple[d
     process = launch_program(argv, env={}, output=output, name="stock", interceptor=interceptor, folder=folder)
     process.join(60)
     process.kill()
-    return dict(zip(calls, output.read_text().splitlines(), strict=True)), interceptor.hits["full"]
+    return dict(zip(calls, output.read_text().splitlines(), strict=True)), interceptor.disk.hits["full"]
 
 
 def test_only_calls_that_need_space_for_data_fail(tmp_path: Path) -> None:

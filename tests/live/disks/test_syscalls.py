@@ -292,7 +292,7 @@ for _ in range(2):
 @pytest.mark.parametrize("call", SYNC_CALLS)
 def test_fsync_is_delayed_by_the_configured_latency(launcher: Launcher, tmp_path: Path, call: str) -> None:
     interceptor = SyscallInterceptor({})
-    interceptor.extra_s = 0.2
+    interceptor.disk.extra_s = 0.2
     timed = f"began_s = time.monotonic()\n{SYNC_CALLS[call]}\nprint(time.monotonic() - began_s)"
     (took_s,) = launcher.run(interceptor, WRITES + timed, tmp_path / "file")
     assert float(took_s) >= 0.2
@@ -300,13 +300,13 @@ def test_fsync_is_delayed_by_the_configured_latency(launcher: Launcher, tmp_path
 
 def test_fsync_fails_once(launcher: Launcher, tmp_path: Path) -> None:
     interceptor = SyscallInterceptor({})
-    interceptor.fails_next = True
+    interceptor.disk.fails_next = True
     assert launcher.run(interceptor, WRITES + TWICE, tmp_path / "file") == ["EIO", "saved"]
 
 
 def test_hanging_fsync_blocks_only_its_thread(launcher: Launcher, link: socket.socket, tmp_path: Path) -> None:
     interceptor = SyscallInterceptor({Address(LOCAL, 1): address_of(link)})
-    interceptor.extra_s = FOREVER_S
+    interceptor.disk.extra_s = FOREVER_S
     program = "threading.Thread(target=os.fsync, args=[file]).start()\nsocket.create_connection(('127.0.0.1', 1))"
     launcher.start(interceptor, WRITES + program, tmp_path / "file")
     link.accept()[0].close()
@@ -314,7 +314,7 @@ def test_hanging_fsync_blocks_only_its_thread(launcher: Launcher, link: socket.s
 
 def test_slow_fsync_completes_despite_signals(launcher: Launcher, tmp_path: Path) -> None:
     interceptor = SyscallInterceptor({})
-    interceptor.extra_s = 0.3
+    interceptor.disk.extra_s = 0.3
     program = """
 signal.signal(signal.SIGALRM, lambda *_: None)
 signal.setitimer(signal.ITIMER_REAL, 0.02, 0.02)
@@ -326,7 +326,7 @@ print("saved")"""
 
 def test_program_paused_during_fsync_resumes(launcher: Launcher, tmp_path: Path) -> None:
     interceptor = SyscallInterceptor({})
-    interceptor.extra_s = 0.3
+    interceptor.disk.extra_s = 0.3
     process = launcher.start(interceptor, WRITES + "print('begins', flush=True)\nos.fsync(file)", tmp_path / "file")
     launcher.wait_for_line("begins")
     process.pause()
@@ -493,9 +493,9 @@ def write_to_faulty_disk(launcher: Launcher, data: Path, file: Path, flags: int,
     program += AIO + TWICE.replace("os.fsync(file)", write).replace("range(2)", "range(3)")
     with contextlib.closing(SyncTracker(data)) as tracker:
         interceptor = SyscallInterceptor({}, tracker)
-        interceptor.fails_next = True
-        interceptor.extra_s = 0.001
-        return launcher.run(interceptor, program, file), interceptor.hits["slow"]
+        interceptor.disk.fails_next = True
+        interceptor.disk.extra_s = 0.001
+        return launcher.run(interceptor, program, file), interceptor.disk.hits["slow"]
 
 
 @pytest.mark.parametrize("how", WAITING_WRITES)
@@ -530,10 +530,10 @@ os.rename("new", "log")
 print(time.monotonic() - began_s)"""
     with contextlib.closing(SyncTracker(tmp_path)) as tracker:
         interceptor = SyscallInterceptor({}, tracker)
-        interceptor.extra_s = 0.1
+        interceptor.disk.extra_s = 0.1
         (took_s,) = launcher.run(interceptor, program, tmp_path)
     assert float(took_s) >= 0.2
-    assert not interceptor.hits
+    assert not interceptor.disk.hits
 
 
 @pytest.mark.parametrize("limit", [100, 1024])
@@ -689,8 +689,8 @@ def test_random_faults_leak_no_resources(launcher: Launcher, link: socket.socket
         if turn % 3:
             link.accept()[0].close()
         for _ in range(rng.randrange(4)):
-            interceptor.extra_s = rng.choice((0.0, 0.001, FOREVER_S))
-            interceptor.fails_next = rng.random() < 0.5
+            interceptor.disk.extra_s = rng.choice((0.0, 0.001, FOREVER_S))
+            interceptor.disk.fails_next = rng.random() < 0.5
             process.pause()
             if rng.random() < 0.5:
                 process.resume()
@@ -703,8 +703,8 @@ def test_random_faults_leak_no_resources(launcher: Launcher, link: socket.socket
 @pytest.mark.parametrize("remaining_s", [0.0, 0.05])
 def test_a_heal_releases_a_waiting_fsync(launcher: Launcher, tmp_path: Path, remaining_s: float) -> None:
     interceptor = SyscallInterceptor({})
-    interceptor.extra_s = FOREVER_S
+    interceptor.disk.extra_s = FOREVER_S
     launcher.start(interceptor, WRITES + "os.fsync(file)\nprint('saved', flush=True)", tmp_path / "file")
-    wait_until(lambda: interceptor.hits["slow"], "the fsync waits")
-    interceptor.extra_s = remaining_s
+    wait_until(lambda: interceptor.disk.hits["slow"], "the fsync waits")
+    interceptor.disk.extra_s = remaining_s
     launcher.wait_for_line("saved")

@@ -44,7 +44,7 @@ def bypasses_of(folder: Path, receiver: socket.socket, to: object, send: str) ->
         assert process.exit_code == 0, output.read_text()
     finally:
         process.kill()
-    return Bypasses([]).scan({"b": [os.getpid()]}, {"a": interceptor.destinations})
+    return Bypasses([]).scan({"b": [os.getpid()]}, {"a": interceptor.sockets.destinations})
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ import sys
 import pytest
 
 from faults.links import Address
-from faults.syscalls.interceptor import redirect_sockaddr
+from faults.syscalls.socket_handler import redirect_sockaddr
 
 PEER, LINK = Address("127.0.0.1", 7002), Address("127.0.0.1", 17001)
 DIAL = {PEER: LINK}
