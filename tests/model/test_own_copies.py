@@ -10,7 +10,7 @@ from bench.checkers.notes import how_to_exclude_replica
 from bench.cluster.recovery.checklist import EXCLUDED_REPLICA, NO_LOCAL_READS, RecoveryCheck
 from bench.report.terminal import explain
 from bench.runs.runner import Run
-from bench.systems.config import schema
+from bench.systems.config import reading as schema
 from faults.errors import UserError
 from tests.model.backend import in_place_of_processes
 from tests.model.copies import (

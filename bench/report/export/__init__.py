@@ -27,7 +27,7 @@ from bench.report.run_view import view_of
 from bench.runs import case_file, store
 from bench.runs.manifest import RunKind
 from bench.runs.store import StoredRun
-from bench.systems.config import schema
+from bench.systems.config import reading, schema
 from bench.systems.config.secrets import secrets_of
 from faults.errors import UserError
 
@@ -143,7 +143,7 @@ def _config_of(run: StoredRun, *, is_needed: bool) -> schema.SystemConfig | None
     file = run.manifest.system.config_file
     if file is None or not (is_needed or file.exists()):
         return None
-    return schema.read(file.absolute())
+    return reading.read(file.absolute())
 
 
 def _sources_of(run: StoredRun) -> Iterator[Source]:

@@ -2,6 +2,7 @@
 
 docs/guides/your-database.md is the manual, and `bench/systems/shipped` has examples.
 
-`schema` parses the file, and `definition` adds its client file and programs. `system` is the adapter that starts each
-`node`. Clients send requests through `http` or the user's `functions`.
+`schema` declares the keys, `validation` checks their values, and `reading` parses the file. `definition` adds its
+client file and programs. `system` is the adapter that starts each `node`. Clients send requests through `http` or
+the user's `functions`.
 """

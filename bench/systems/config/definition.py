@@ -15,21 +15,14 @@ from msgspec.structs import asdict, replace
 from bench.core.capabilities import NEEDS_INTERCEPTOR, STOPS
 from bench.core.case import Plan, Timings
 from bench.core.workload import Workload
-from bench.systems.config import schema
+from bench.systems.config import reading
 from bench.systems.config.functions import ClientFile
 from bench.systems.config.releases import Release, search_path
-from bench.systems.config.schema import (
-    ACTIONS,
-    GUARANTEES,
-    NUMBERS,
-    QUERIES,
-    WITHOUT_LOCAL_READS,
-    NodeAction,
-    SystemConfig,
-)
+from bench.systems.config.schema import NodeAction, SystemConfig
 from bench.systems.config.secrets import secrets_of
 from bench.systems.config.spelling import JOINT, check_spelling
 from bench.systems.config.templates import fields_in, fill, settings_fields
+from bench.systems.config.vocabulary import ACTIONS, GUARANTEES, NUMBERS, QUERIES, WITHOUT_LOCAL_READS
 from bench.systems.files import with_referenced_files
 from bench.systems.protocol import MissingCapability, NodePlan, SystemDefinition
 from bench.systems.spec import COMMAND, NAMES, NODE_ARGUMENTS, NODE_CONFIG, SHIPPED, WORKLOAD_OPTION, SystemSpec
@@ -399,7 +392,7 @@ class Definition(SystemDefinition):
         """Return `problem` prefixed with the file and line of `key`, or unchanged for a system from `--command`."""
         if not self._source.is_file():
             return problem
-        position = schema.locate(self._source, f"at {key}: {problem}")
+        position = reading.locate(self._source, f"at {key}: {problem}")
         return f"{position}: {problem}"
 
     def error_at(self, key: str, problem: str) -> UserError:
@@ -419,14 +412,14 @@ def load(version: SystemSpec) -> Definition:
     """Load one version of a system from its TOML file or its `--command`. Raises UserError if unknown or invalid."""
     (variants,) = version.variants
     if version.source == COMMAND:
-        inline = schema.decode_inline(*variants)
+        inline = reading.decode_inline(*variants)
         return Definition(str(version), inline, Path(inline.folder))
     file = version.config_file
     if JOINT.search(version.source) and not (file and file.exists()):
         right = JOINT.sub("@", str(version))
         raise UserError(f"there is no system {str(version)!r}: an option follows after @; write {right}")
     if file:
-        config = schema.read(file)
+        config = reading.read(file)
         check_spelling(version, config.options)
         return Definition(str(version), config, file, variants)
     raise UserError(f"there is no system {str(version)!r}; use {', '.join(NAMES)}, a *.toml file, or a folder")

@@ -1,4 +1,4 @@
-"""The schema of a system's TOML file.
+"""The keys of a system's TOML file.
 
 Only `command` is required, at the top or in each role. The docstring of each key is written for users, in Markdown:
 editors show it (`json_schema`), and docs/reference/system-config.md is generated from it.
@@ -6,75 +6,30 @@ editors show it (`json_schema`), and docs/reference/system-config.md is generate
 
 from __future__ import annotations
 
-import contextlib
-import itertools
 import re
 import shlex
-from collections.abc import Iterable, Iterator
-from difflib import get_close_matches
+from collections.abc import Iterable
 from inspect import get_annotations
-from operator import attrgetter
-from pathlib import Path
 from typing import Annotated, Any, Literal, Self, TypeVar
 
-import jmespath
 import msgspec
-from msgspec import inspect
 
-from bench import option_name
 from bench.checkers.logs import LogPatterns
-from bench.core import encodings
 from bench.core.body import MAX_NODES
-from bench.core.case import Count, PositiveSeconds, Settings, TimeoutScale
+from bench.core.case import Count, PositiveSeconds, TimeoutScale
 from bench.core.expected import Expected
-from bench.systems.config.extending import with_base
-from bench.systems.config.templates import fields_in, settings_fields
-from bench.workloads import FUNCTIONS
-from bench.workloads.transactions.workload import RUN_LEVELS
+from bench.systems.config.templates import fields_in
+from bench.systems.config.validation import validate
+from bench.systems.config.vocabulary import ACTIONS, LISTS, QUERIES, WITHOUT_LOCAL_READS, as_list
 from faults.errors import UserError
-from faults.kinds.base import ANY, ROLES
 
 T = TypeVar("T", bound="SystemConfig | Role")
 
-MAX_FILE_BYTES = 1024 * 1024
-"""The size limit of a system config. A larger file was probably passed by mistake."""
 MIN_VALUE_BYTES = 32
 """The smallest limit on values. It leaves room for the numbers that make each value unique."""
-FIELDS = ("node", "n", "ordinal", "role", "size", "data", "folder", "shared", "release", "python", "bootstrap")
-"""A node's template fields, besides its addresses and the options. docs/reference/system-config.md has them."""
-LISTS = ("nodes", "peers", "members", "peers...", "members...")
-"""The template fields that list several nodes."""
 ARGUMENTS = "{arguments...}"
 """The placeholder for extra arguments in a command. By default they are appended."""
 SHELL_SCRIPT = re.compile(r"\s*\S*sh +-\w*c ")
-GUARANTEES = {
-    "isolation": RUN_LEVELS,
-    "delivery": ("at-least-once", "at-most-once", "exactly-once"),
-    "served_by": ("all", "leader", "own-copy"),
-    "member_lists": ("all", "leader"),
-    "consistency": ("linearizable", "linearizable-writes", "eventual"),
-    "deletes": ("idempotent", "strict"),
-    "monotonic_reads": ("none", "stale", "all"),
-    "leaders": ("one-per-term", "one-at-a-time"),
-    "role_and_term": ("separate", "atomic"),
-    "persisted_terms": ("led", "all"),
-    "removed_nodes": ("may-exit", "keep-running"),
-    "synchronous_replication": ("true", "false"),
-    "by_design": ("undecided", "nothing-else"),
-}
-"""The keys by which a system config states its claims, with their values. A key may also name an option: "{level}"."""
-WITHOUT_LOCAL_READS = "local_reads:"
-"""The beginning of an entry of `unsupported` that excludes one node or role from the comparison of copies."""
-PLACEHOLDER = "TODO: "
-"""The beginning of a value that `init` leaves to the user. The rest says what to write."""
-ACTIONS = (
-    *("init", "started", "ready", "leader", "advertised_leader", "members", "status"),
-    *("join", "leave", "transfer", "snapshot", "stop", "stacks"),
-)
-QUERIES = ("leader", "members", "status")
-"""The actions that make up a status, in the order in which they run."""
-NUMBERS = ("term", "last_index", "commit_index", "applied_index", "snapshot_index")
-"""The fields of `NodeStatus` that are integers."""
 Word = Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z]\w*\Z")]
 JsonPath = str
 Statuses = tuple[Annotated[int, msgspec.Meta(ge=100, le=599)], ...]
@@ -581,174 +536,7 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
         raise UserError(f'at ports: no port is for {users}; mark one as "{users}" or "clients and peers"')
 
     def __post_init__(self) -> None:
-        self.first_port_for("clients")
-        problems = itertools.chain(
-            self._placeholders(),
-            self._template_problems(),
-            self._command_problems(),
-            self._path_problems(),
-            self._other_problems(),
-        )
-        if first := next(problems, None):
-            location, problem = first
-            raise UserError(f"at {location}: {problem}")
-
-    @staticmethod
-    def _addresses(ports: Iterable[str]) -> list[str]:
-        return [f"{name}{part}" for name in ports for part in ("", ".host", ".port")]
-
-    def _node_fields(self) -> list[str]:
-        public = [f"{name}.public" for name, use in self.all_ports.items() if "clients" in use]
-        ports = dict.fromkeys((*self.all_ports, "client"))
-        return [*FIELDS, *self._addresses([*ports, "public", *public]), *self.options]
-
-    def _fields_by_key(self) -> dict[str, list[str]]:
-        """Return the ``{fields}`` that each config key may use, such as "key" and "value" for "put"."""
-        own = self._node_fields()
-        keys_of_nodes = ("arguments", "config", "prepare", "join_arguments", "env", "files", "operations", *ACTIONS)
-        return {
-            **{key: [*own, *LISTS] for key in keys_of_nodes},
-            "command": [*own, *LISTS, "arguments..."],
-            "roles": [*own, *LISTS, "arguments..."],
-            "helpers": ["shared", "release", "python", *self.options, *self._addresses(self.helper_ports)],
-            "leader": [*own, *LISTS, "key"],
-            "transfer": [*own, *LISTS, "key"],
-            "each": own,
-            "tls": own,
-            "log.files": own,
-            "install": ["version", "release", "python", "conda", "go", "mvn"],
-            **{key: ["release", "python", *self.options] for key in ("probe", "version")},
-            **{key: list(self.options) for key in GUARANTEES},
-            "get": ["key"],
-            "put": ["key", "value"],
-            "cas": ["key", "value", "expected"],
-        }
-
-    def _placeholders(self) -> Iterator[tuple[str, str]]:
-        texts = {"command": self.commands[0]}
-        for name, table in (("put", self.put), ("get", self.get), ("members", self.members)):
-            if table is not None:
-                texts[f"{name}.path"] = table.path
-        for location, text in texts.items():
-            if text.startswith(PLACEHOLDER):
-                yield location, f"this is still a TODO; replace it with {text.removeprefix(PLACEHOLDER)}"
-
-    def _template_problems(self) -> Iterator[tuple[str, str]]:
-        for location, names in self._fields_by_key().items():
-            templates = msgspec.to_builtins(attrgetter(location)(self))
-            for field in sorted(fields_in(templates)):
-                valid = list(names)
-                if "node" in names:
-                    valid.extend(settings_fields(Settings()))
-                name, _, role = field.partition(":")
-                if name in (*LISTS, "size") and role not in ("", *self.roles):
-                    yield location, f"there is no role `{role}`; there are {', '.join(self.roles) or 'none'}"
-                if name not in valid:
-                    suggestions = get_close_matches(field, valid) or names
-                    choices = ", ".join(f"{{{suggestion}}}" for suggestion in suggestions)
-                    yield location, f"there is no field {{{field}}}; try {choices}, or double literal braces"
-        all_fields = [*self._node_fields(), *LISTS]
-        for table in ("options", "ports"):
-            for name in getattr(self, table):
-                if all_fields.count(name) > 1:
-                    yield f"{table}.{name}", f"there is already a field {name}; choose another name"
-
-    def _command_problems(self) -> Iterator[tuple[str, str]]:
-        optional = {f"{name}.command": action.command for name, action in self.actions.items()}
-        optional |= {
-            "arguments": self.arguments,
-            "install": self.install,
-            "probe": self.probe,
-            "join_arguments": self.join_arguments or "",
-        }
-        each_role_has_one = self.roles and all(role.command for role in self.roles.values())
-        if not self.command and not each_role_has_one:
-            yield "roles" if self.roles else "command", "there is no `command`; set it to the command of one node"
-        commands = [("command", command) for command in self.commands]
-        commands += [(location, command) for location, command in optional.items() if command]
-        commands += [("helpers", helper) for helper in self.helpers]
-        for prepare in (self.prepare, *(role.prepare for role in self.roles.values())):
-            commands += [("prepare", command) for command in as_list(prepare)]
-        for location, command in commands:
-            try:
-                if not shlex.split(command):
-                    yield location, "the command is empty"
-            except ValueError as error:
-                yield location, str(error)
-
-    def _path_problems(self) -> Iterator[tuple[str, str]]:
-        for name, table in (self.http_requests | self.actions).items():
-            for path in table.paths.values():
-                try:
-                    jmespath.compile(to_jmespath(path))
-                except jmespath.exceptions.JMESPathError:
-                    yield name, f'`{path}` is not a JMESPath expression; write a[0].b, and quote odd names: a."b-c"'
-        roles = {f"roles.{name}": role.files for name, role in self.roles.items()}
-        for key, paths in {"files": self.files, "data_files": self.data_files.values(), **roles}.items():
-            for file in map(Path, paths):
-                if file.is_absolute() or ".." in file.parts:
-                    yield key, f"`{file}` is outside the node's folder; use a relative path"
-
-    def _other_problems(self) -> Iterator[tuple[str, str]]:
-        yield from self._request_problems()
-        yield from self._role_problems()
-        yield from self._name_problems()
-        if self.tls is not None and self.tls.key and not self.tls.cert:
-            yield "tls.key", "there is no certificate for this key; add tls.cert"
-        if self.join_arguments is not None:
-            yield from self._join_problems()
-
-    def _request_problems(self) -> Iterator[tuple[str, str]]:
-        if not self.client:  # A client file may have the other function.
-            if self.put and not self.get:
-                yield "put", "there is no [get], which the checks need; add it"
-            if self.get and not self.put:
-                yield "get", "there is no [put], which the checks need; add it"
-        if self.cas and not self.get:
-            yield "cas", "there is no [get], which the checks need; add it"
-        if self.cas is not None and self.get is not None and not self.get.index:
-            yield "get", "a [cas] needs the index of a key; set index to its JSON path"
-        for name, action in self.actions.items():
-            if action.sources > 1 or not (action.sources or self.client):
-                yield name, "set one of path, command and client"
-            if action.client and not self.client:
-                yield name, 'there is no client file; add client = "client.py" at the top'
-
-    def _role_problems(self) -> Iterator[tuple[str, str]]:
-        earlier = set[str]()
-        total_count = sum(role.count for role in self.roles.values())
-        for name, role in self.roles.items():
-            if role.count < 1 or total_count > MAX_NODES:
-                yield f"roles.{name}.count", f"give each role a node, and all roles at most {MAX_NODES} nodes"
-            for awaited in sorted(set(role.awaited_roles) - earlier):
-                yield f"roles.{name}.after", f"there is no role `{awaited}` above this one; list roles as they start"
-            earlier.add(name)
-        if self.roles and not any(role.clients for role in self.roles.values()):
-            yield "roles", "clients connect to no role; remove one `clients = false`"
-        if self.roles and self.nodes not in (1, len(self.node_roles)):
-            yield "nodes", f"the roles have {len(self.node_roles)} nodes, not {self.nodes}; remove this key"
-
-    def _name_problems(self) -> Iterator[tuple[str, str]]:
-        node_ports = self.all_ports.keys() - set(self.helper_ports)
-        for name in self.fixed_ports.keys() - node_ports:
-            yield "fixed_ports", f"no node has a port `{name}`; add it to [ports]"
-        if isinstance(self.owner_only, tuple):
-            for name in sorted(set(self.owner_only) - node_ports - self.roles.keys()):
-                yield "owner_only", f"there is no port or role `{name}`; name one, or write true"
-        for name in self.roles.keys() & {*ROLES, ANY}:
-            yield f"roles.{name}", f"the name {name} is reserved; choose another name"
-        for name in self.operations.keys() & {*ACTIONS, *FUNCTIONS, "connect", "close"}:
-            yield f"operations.{name}", f"the name {name} is reserved; choose another name"
-        nodes = self.node_roles or [f"n{number}" for number in range(1, MAX_NODES + 1)]
-        for name in sorted(set(self.excluded_replicas) - {*nodes, *self.roles, *ROLES}):
-            choices = ", ".join(("a node such as n3", *self.roles, *ROLES))
-            yield "unsupported", f"`{WITHOUT_LOCAL_READS}{name}` names no node or role; name one of: {choices}"
-
-    def _join_problems(self) -> Iterator[tuple[str, str]]:
-        if not (self.client or (self.join and self.leave)):
-            yield "join_arguments", "this key needs [join] and [leave]; add them, or the functions join and leave"
-        if self.removed_nodes not in ("", "may-exit"):
-            yield "removed_nodes", "a node with join_arguments cannot run outside the cluster; remove one of the keys"
+        validate(self)
 
 
 class InlineSystemConfig(SystemConfig, frozen=True, kw_only=True):
@@ -772,120 +560,3 @@ def _with_additions(table: T, arguments: str, lines: str) -> T:
         first = next(iter(files))
         files[first] = f"{files[first].rstrip()}\n{lines}\n"
     return msgspec.structs.replace(table, command=commands or "", files=files)
-
-
-def as_list(value: str | Iterable[str]) -> list[str]:
-    """Return the items of a key that takes one string or several."""
-    if isinstance(value, str):
-        return [value] if value else []
-    return list(value)
-
-
-def read(file: Path) -> SystemConfig:
-    """Load a TOML system config, merged with the one it `extends`. Raises UserError if it is unreadable or invalid."""
-    if not file.is_file():
-        problem = "not a file" if file.exists() else "not there"
-        raise UserError(f"{file} is {problem}; use {option_name('system')} to select another file")
-    try:
-        with file.open("rb") as stream:
-            content = stream.read(MAX_FILE_BYTES + 1)
-        if len(content) > MAX_FILE_BYTES:
-            raise UserError(f"more than {MAX_FILE_BYTES} bytes, too many for a system config; is it the right file?")
-        with _decoding("TOML"):
-            keys = msgspec.toml.decode(encodings.decode(content))
-            return msgspec.convert(with_base(keys), SystemConfig)
-    except OSError as error:
-        raise UserError(f"{file} cannot be read: {error.strerror}") from error
-    except UserError as error:
-        # The parser's own message has the line of a syntax error.
-        position = file if "invalid TOML" in str(error) else locate(file, str(error))
-        raise UserError(f"{position}: {error}") from error
-
-
-def locate(file: Path, problem: str) -> str:
-    """Return "file:line" for a problem such as ``at put.path: ... {kee}``, or only the file if no line matches.
-
-    TOML parsers keep no positions, so this searches for each key in turn, and then for the quoted name.
-    """
-    with file.open("rb") as stream:
-        text = encodings.decode(stream.read(MAX_FILE_BYTES))
-    position = None
-    for pattern in _patterns_of(problem):
-        if match := re.compile(pattern).search(text, position or 0):
-            position = match.start()
-    if position is None:
-        return str(file)
-    line = len(text[: position + 1].splitlines())
-    return f"{file}:{line}"
-
-
-def _patterns_of(problem: str) -> list[str]:
-    """Return patterns that locate an error in the TOML text: each key in ``at put.path``, then any quoted name."""
-    patterns = []
-    if location := re.match(r"at ([\w.]+)", problem):
-        for key in location[1].split("."):
-            at_start_of_line = rf"^[ \t]*\[*(\w+\.)*{key} *[]=.]"
-            in_inline_table = rf"[{{,] *{key} *="
-            patterns.append(f"(?m){at_start_of_line}|{in_inline_table}")
-    quoted = re.search(r"\{[\w.:-]+\}|(?<=[`'])[^`' ]+(?=[`'])", problem)
-    if quoted and "Expected" not in problem:  # Such a message quotes a type, which is not in the file.
-        outside_comments = rf"(?m)^[^#\n]*(?<!\w){re.escape(quoted[0])}"
-        as_key = r" *[]=]" if "unknown field" in problem else ""
-        patterns.append(outside_comments + as_key)
-    return patterns
-
-
-def decode_inline(text: str) -> InlineSystemConfig:
-    """Decode a command-line system config from JSON. Raises UserError if it is malformed or invalid."""
-    with _decoding("JSON"):
-        return msgspec.json.decode(text, type=InlineSystemConfig)
-
-
-@contextlib.contextmanager
-def _decoding(form: str) -> Iterator[None]:
-    """Turn a syntax or validation error in the block into a UserError. `form` names the format, such as "TOML"."""
-    try:
-        yield
-    except msgspec.ValidationError as error:
-        problem, _, location = str(error).partition(" - at `$.")
-        location = location.rstrip("`")
-        problem += _choices(location, problem)
-        raise UserError(f"at {location}: {problem}" if location else problem) from None
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise UserError(f"invalid {form}: {error}") from None
-
-
-def _choices(location: str, problem: str) -> str:
-    """Return advice to append to a validation error, such as the valid keys at `location`, or "" if there is none."""
-    if "unknown field `expected`" in problem:
-        return "; list the exits, log lines and outages that are by design in expected, above the first [table]"
-    if re.fullmatch(r"expected.*\.(exit|outage)", location):
-        return '; give a number without quotes, or exit = "hang", or outage = "any"'
-    kind = _type_at(location)
-    if isinstance(kind, inspect.LiteralType):
-        return f"; the values are {', '.join(map(repr, kind.values))}"
-    if isinstance(kind, inspect.StructType) and problem.startswith(("Object contains", "Expected")):
-        return f"; the keys are {', '.join(field.encode_name for field in kind.fields)}"
-    return ""
-
-
-def _type_at(location: str) -> inspect.Type:
-    """Return the schema's type at a key path such as ``put.path``. For a union, prefer its struct member."""
-    kind = inspect.type_info(SystemConfig)
-    for key in re.findall(r"\[\d*|\w+", location):
-        if isinstance(kind, inspect.StructType):
-            kind = next((field.type for field in kind.fields if field.encode_name == key), inspect.AnyType())
-        elif isinstance(kind, inspect.DictType):
-            kind = kind.value_type
-        elif isinstance(kind, inspect.VarTupleType):
-            kind = kind.item_type
-        if isinstance(kind, inspect.UnionType):
-            kind = next((option for option in kind.types if isinstance(option, inspect.StructType)), kind)
-    return kind
-
-
-def to_jmespath(path: str) -> str:
-    """Convert a plain path such as ``kvs.0.mod-revision`` to JMESPath. Any other path is JMESPath already."""
-    if not re.fullmatch(r"[\w-]+(\.[\w-]+)*", path):
-        return path
-    return "".join(f"[{part}]" if part.isdigit() else f'."{part}"' for part in path.split(".")).removeprefix(".")

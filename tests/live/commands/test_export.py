@@ -18,7 +18,7 @@ from bench.runs import case_file, store
 from bench.runs.manifest import ROOT, RunKind
 from bench.runs.runner import Run, run_case
 from bench.scenarios.known_bugs import BUGS
-from bench.systems.config import schema
+from bench.systems.config import reading
 from tests.exports import all_text
 from tests.register import DIGESTS, describe
 from tests.round_cases import FAILING, case_of, write_rounds
@@ -98,7 +98,7 @@ def test_the_secrets_of_a_config_are_replaced_alike_in_all_its_files(run: Run, t
     assert (
         f'--requirepass {login} --token "$TOKEN" /usr/share/mydb/x' in (tmp_path / "sent/system/start.sh").read_text()
     )
-    assert "{api_key}" in schema.read(tmp_path / "sent/system/mydb.toml").command
+    assert "{api_key}" in reading.read(tmp_path / "sent/system/mydb.toml").command
 
 
 @pytest.mark.parametrize(
@@ -194,7 +194,7 @@ def test_a_well_known_password_leaves_the_command_intact(run: Run, tmp_path: Pat
     (config := tmp_path / "mydb.toml").write_text('command = "postgres -D {data}"\nenv = { PGPASSWORD = "postgres" }')
     as_live_run_of(run, str(config))
     export(run, tmp_path / "sent")
-    assert schema.read(tmp_path / "sent/system/mydb.toml").command == "postgres -D {data}"
+    assert reading.read(tmp_path / "sent/system/mydb.toml").command == "postgres -D {data}"
 
 
 def test_a_secret_in_the_name_of_a_file_is_replaced(run: Run, tmp_path: Path) -> None:
@@ -202,7 +202,9 @@ def test_a_secret_in_the_name_of_a_file_is_replaced(run: Run, tmp_path: Path) ->
     (config := tmp_path / "mydb.toml").write_text('command = "mydb --password hunter2-login hunter2-login.sql"')
     as_live_run_of(run, str(config))
     export(run, tmp_path / "sent")
-    assert (tmp_path / "sent/system" / schema.read(tmp_path / "sent/system/mydb.toml").commands[0].split()[-1]).exists()
+    assert (
+        tmp_path / "sent/system" / reading.read(tmp_path / "sent/system/mydb.toml").commands[0].split()[-1]
+    ).exists()
     assert not list((tmp_path / "sent").rglob("*hunter2*"))
 
 

@@ -17,7 +17,7 @@ from bench.core.steps import MAX_CLIENTS
 from bench.pytest_plugin.options import MAX_SEEDS
 from bench.runs import case_file
 from bench.search import search_result
-from bench.systems.config.schema import MAX_FILE_BYTES
+from bench.systems.config.reading import MAX_FILE_BYTES
 from bench.workloads.key_value.requests import MAX_KEY_BYTES
 from faults.errors import UserError
 from node.web import bodies, client_api

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from bench.commands.main import cli
 from bench.systems.config.definition import LAUNCHER
-from bench.systems.config.schema import read
+from bench.systems.config.reading import read
 from bench.systems.spec import SHIPPED
 from faults.processes.syscall_probe import why_unavailable
 

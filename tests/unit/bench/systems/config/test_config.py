@@ -20,9 +20,11 @@ from bench.runs.manifest import RunKind
 from bench.runs.specs import Requirements, spec_of
 from bench.systems.config.http import ConfiguredConnection, build_request, parse_response
 from bench.systems.config.node import update_config_file
+from bench.systems.config.reading import read
 from bench.systems.config.releases import Release
-from bench.systems.config.schema import ACTIONS, SystemConfig, read
+from bench.systems.config.schema import SystemConfig
 from bench.systems.config.templates import fill, fill_command, fill_table
+from bench.systems.config.vocabulary import ACTIONS
 from bench.systems.spec import SHIPPED, SystemSpec
 from bench.workloads.key_value.requests import Cas, Delete, Get, Put
 from faults.errors import UserError
