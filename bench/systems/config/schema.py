@@ -420,10 +420,7 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
     def commands(self) -> list[str]:
         """The command lines that start nodes: the top-level `command` if set, otherwise those of all `roles`."""
         given = [self.command] if self.command else [role.command for role in self.roles.values()]
-        commands = []
-        for command in given:
-            commands += as_list(command)
-        return commands or [""]
+        return [line for command in given for line in as_list(command)] or [""]
 
     @property
     def scheme(self) -> str:

@@ -15,15 +15,7 @@ import msgspec
 from bench.core.body import MAX_NODES
 from bench.core.case import Settings
 from bench.systems.config.templates import fields_in, settings_fields
-from bench.systems.config.vocabulary import (
-    ACTIONS,
-    FIELDS,
-    GUARANTEES,
-    LISTS,
-    WITHOUT_LOCAL_READS,
-    as_list,
-    to_jmespath,
-)
+from bench.systems.config.vocabulary import ACTIONS, GUARANTEES, LISTS, WITHOUT_LOCAL_READS, as_list, to_jmespath
 from bench.workloads import FUNCTIONS
 from faults.errors import UserError
 from faults.kinds.base import ANY, ROLES
@@ -31,6 +23,8 @@ from faults.kinds.base import ANY, ROLES
 if TYPE_CHECKING:
     from bench.systems.config.schema import SystemConfig
 
+FIELDS = ("node", "n", "ordinal", "role", "size", "data", "folder", "shared", "release", "python", "bootstrap")
+"""A node's template fields, besides its addresses and the options. docs/reference/system-config.md has them."""
 PLACEHOLDER = "TODO: "
 """The beginning of a value that `init` leaves to the user. The rest says what to write."""
 Problems = Iterator[tuple[str, str]]
@@ -74,14 +68,10 @@ def _fields_by_key(config: SystemConfig) -> dict[str, list[str]]:
     keys_of_nodes = ("arguments", "config", "prepare", "join_arguments", "env", "files", "operations", *ACTIONS)
     return {
         **{key: [*own, *LISTS] for key in keys_of_nodes},
-        "command": [*own, *LISTS, "arguments..."],
-        "roles": [*own, *LISTS, "arguments..."],
+        **{key: [*own, *LISTS, "arguments..."] for key in ("command", "roles")},
         "helpers": ["shared", "release", "python", *config.options, *_addresses(config.helper_ports)],
-        "leader": [*own, *LISTS, "key"],
-        "transfer": [*own, *LISTS, "key"],
-        "each": own,
-        "tls": own,
-        "log.files": own,
+        **{key: [*own, *LISTS, "key"] for key in ("leader", "transfer")},
+        **dict.fromkeys(("each", "tls", "log.files"), own),
         "install": ["version", "release", "python", "conda", "go", "mvn"],
         **{key: ["release", "python", *config.options] for key in ("probe", "version")},
         **{key: list(config.options) for key in GUARANTEES},
@@ -124,12 +114,7 @@ def _template_problems(config: SystemConfig) -> Problems:
 
 def _command_problems(config: SystemConfig) -> Problems:
     optional = {f"{name}.command": action.command for name, action in config.actions.items()}
-    optional |= {
-        "arguments": config.arguments,
-        "install": config.install,
-        "probe": config.probe,
-        "join_arguments": config.join_arguments or "",
-    }
+    optional |= {key: getattr(config, key) for key in ("arguments", "install", "probe", "join_arguments")}
     each_role_has_one = config.roles and all(role.command for role in config.roles.values())
     if not config.command and not each_role_has_one:
         yield "roles" if config.roles else "command", "there is no `command`; set it to the command of one node"

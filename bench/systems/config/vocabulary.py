@@ -5,8 +5,6 @@ from collections.abc import Iterable
 
 from bench.workloads.transactions.workload import RUN_LEVELS
 
-FIELDS = ("node", "n", "ordinal", "role", "size", "data", "folder", "shared", "release", "python", "bootstrap")
-"""A node's template fields, besides its addresses and the options. docs/reference/system-config.md has them."""
 LISTS = ("nodes", "peers", "members", "peers...", "members...")
 """The template fields that list several nodes."""
 GUARANTEES = {

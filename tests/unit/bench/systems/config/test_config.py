@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import shutil
 import socket
 import threading
@@ -24,7 +23,6 @@ from bench.systems.config.reading import read
 from bench.systems.config.releases import Release
 from bench.systems.config.schema import SystemConfig
 from bench.systems.config.templates import fill, fill_command, fill_table
-from bench.systems.config.vocabulary import ACTIONS
 from bench.systems.spec import SHIPPED, SystemSpec
 from bench.workloads.key_value.requests import Cas, Delete, Get, Put
 from faults.errors import UserError
@@ -57,70 +55,6 @@ def load_config(tmp_path: Path, text: str = CONSUL_LIKE) -> SystemConfig:
     file = tmp_path / "mydb.toml"
     file.write_text(text)
     return read(file)
-
-
-# Validation
-
-
-@pytest.mark.parametrize(
-    ("text", "reason"),
-    [
-        ("", "there is no `command`"),
-        ("command = ", "invalid TOML"),
-        ("command = 7", "at command: Expected `str . array`, got `int`"),
-        ("command = ' '", "at command: the command is empty"),
-        ("command = 'mydb \"'", "at command: No closing quotation"),
-        ("command = 'mydb {dta}'", r"at command: there is no field \{dta\}; try \{data\}"),
-        (
-            "command = 'mydb'\nport = 1",
-            "unknown field `port`; the keys are extends, command, .*, go_package, options$",
-        ),
-        ("command = 'mydb'\n[unseal]", "unknown field `unseal`; the keys are extends, "),
-        *(
-            (f"command = 'mydb'\n[{table}]\nwrong = 1", f"at {table}: .*`wrong`; the keys are {keys}")
-            for table, keys in {
-                **dict.fromkeys(ACTIONS, "path, .*command, client"),
-                "leader": ".*name, own_id, term",
-                "put": "path, .*failed_statuses",
-                "get": ".*absent",
-                "cas": ".*mismatch",
-                "log": "invalid, files",
-            }.items()
-        ),
-        ("command = 'mydb'\nleader = '/status'", "at leader: Expected .*; the keys are path, "),
-        ("command = 'mydb'\nports.gossip = 'udp'", "the values are 'clients', 'clients and peers', 'helpers'"),
-        ("command = 'mydb'\nports.gossip = 7946", "the values are 'clients', "),
-        ("command = 'mydb'\n[put]\npath = '/{kee}'", r"at put: there is no field \{kee\}; try \{key\}"),
-        ("command = 'mydb'\n[put]\npath = '/{key}'", r"at put: there is no \[get\]"),
-        ("command = 'mydb'\n[get]\npath = '/'\nabsent = [4]", "at get.absent.*Expected `int` >= 100"),
-        ("command = 'mydb'\n[leader]\npath = '/'\nname = 'a[0'", r"at leader: `a\[0` is not a JMESPath expression"),
-        ("command = 'mydb'\njoin_arguments = '--join'", r"at join_arguments: .* needs \[join\] and \[leave\]"),
-        ("command = 'mydb'\ndata_files = {log = '../*'}", "at data_files: .* is outside"),
-        ("command = 'mydb'\n[leader]\nname = 'x'", "at leader: set one of path, command"),
-        ("command = 'mydb'\n[leader]\npath = '/'\ncommand = 'x'", "at leader: set one of path, command"),
-    ],
-)
-def test_invalid_config_reports_location(tmp_path: Path, text: str, reason: str) -> None:
-    with pytest.raises(UserError, match=rf"mydb\.toml(:\d+)?: .*{reason}"):
-        load_config(tmp_path, text)
-
-
-@pytest.mark.parametrize(
-    ("lines", "error"),
-    [
-        ("# a port\nport = 1", ":3: Object contains unknown field `port`"),
-        ("[leader]\npath = '/'\nnmae = 'x'", ":4: at leader: Object contains unknown field `nmae`"),
-        ("[files]\na = '''\n{data}\n{each:{gossip}}'''", ":5: at files: there is no field {gossip}"),
-        ("[files]\n'../a' = ''", ":3: at files: `../a` is outside"),
-        ("[ports]\na = 'clients'\nb = 'friends'", ":4: at ports"),
-        ("[ports]\na = 'peers'", ":2: at ports: no port is for clients"),
-        ("[ports]\ndata = 'clients and peers'", ":3: at ports.data: there is already a field data"),
-        ("[init]\nclient = 'init'", ":2: at init: there is no client file"),
-    ],
-)
-def test_an_error_names_its_line(tmp_path: Path, lines: str, error: str) -> None:
-    with pytest.raises(UserError, match=re.escape(f"mydb.toml{error}")):
-        load_config(tmp_path, f"command = 'mydb'\n{lines}")
 
 
 def test_lists_become_several_arguments_or_lines() -> None:
@@ -206,13 +140,6 @@ def test_config_sets_the_smallest_cluster(tmp_path: Path, described: int, option
         nodes=option,
     ).manifest
     assert len(manifest.plan.members) == size
-
-
-def test_binary_file_is_rejected(tmp_path: Path) -> None:
-    file = tmp_path / "mydb.toml"
-    file.write_bytes(b"\xff\x00" * 100)
-    with pytest.raises(UserError, match="invalid TOML"):
-        read(file)
 
 
 def test_template_fills_fields_and_keeps_other_braces() -> None:
@@ -365,29 +292,6 @@ def test_a_file_follows_the_version_and_keeps_edits_if_it_can(edited: str, expec
     (file := tmp_path / "conf").write_text(edited)
     update_config_file(file.parent, file.name, "format 1\nrole none", "format 2\nrole none")
     assert file.read_text() == expected
-
-
-def test_expected_inside_a_table_is_sent_to_the_top(tmp_path: Path) -> None:
-    with pytest.raises(UserError, match=r"`expected`; .* above the first \[table\]"):
-        load_config(tmp_path, "command = 'mydb'\nlog.expected = []")
-
-
-@pytest.mark.parametrize(
-    ("wrong", "reason", "right"),
-    [
-        ("exit = 1, outage = 5", "both exit and outage", "exit = 0"),
-        ('fault = "cut"', "needs exit, outage or log", 'outage = "any", fault = "cut"'),
-        ('exit = 1, fault = "shutdwon"', "shutdown", 'exit = "hang", fault = "shutdown"'),
-        ('log = "("', "not a regular expression", 'log = "[(]"'),
-        ("outage = 0", "> 0", "outage = 0.5"),
-        ("status = 1", "the keys are exit, outage, log, fault", "exit = -6"),
-    ],
-)
-def test_entries_of_expected_are_validated(tmp_path: Path, wrong: str, reason: str, right: str) -> None:
-    with pytest.raises(UserError, match=rf"mydb\.toml.*{reason}"):
-        load_config(tmp_path, f"command = 'mydb'\nexpected = [{{ {wrong} }}]")
-    (entry,) = load_config(tmp_path, f"command = 'mydb'\nexpected = [{{ {right} }}]").expected
-    assert str(entry) == f"{{ {right} }}"
 
 
 EMPTY = HttpResponse(200, b"")
