@@ -8,6 +8,9 @@ from bench.api import Cluster, SlowDisk, cuts, peer_links
 
 pytestmark = pytest.mark.long
 
+ENDLESS_MS = 600_000
+"""A latency far beyond the timeout of `put`, so that a write fails if it waits for the slow node."""
+
 
 @pytest.fixture
 def leader(cluster: Cluster) -> str:
@@ -44,7 +47,7 @@ def test_a_paused_leader_is_replaced(cluster: Cluster, leader: str) -> None:
 
 
 def test_a_slow_follower_blocks_no_write(cluster: Cluster, leader: str, follower: str) -> None:
-    with cluster.network.delayed(cuts.between(leader, follower), 100):
+    with cluster.network.delayed(cuts.between(leader, follower), ENDLESS_MS):
         cluster.put("x", "2")
 
 
@@ -58,7 +61,7 @@ def test_any_one_link_may_fail(cluster: Cluster) -> None:
 
 
 def test_a_followers_slow_disk_blocks_no_write(cluster: Cluster, follower: str) -> None:
-    with cluster.inject(SlowDisk(follower, 500)):
+    with cluster.inject(SlowDisk(follower, ENDLESS_MS)):
         cluster.put("x", "2")
 
 

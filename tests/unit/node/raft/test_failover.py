@@ -124,12 +124,16 @@ def test_last_message_over_a_lost_connection_delays_the_election_only_briefly() 
 
 
 def test_response_from_the_leader_clears_suspicion() -> None:
+    """If n2 still suspected the leader, it would vote for n3."""
     network = Network(3)
     leader = network.bootstrap()
     network.advance(0.25)
-    for name in ("n2", "n3"):
-        network.nodes[name].report_unreachable("n1", network.now)
-        network.advance(0.02)
+    network.nodes["n2"].report_unreachable("n1", network.now)
+    network.advance(0.25)
+    network.cut = {("n1", "n3"), ("n3", "n1")}
+    network.nodes["n3"].report_unreachable("n1", network.now)
+    network.advance(0.25)
+    assert network.nodes["n3"].role is Role.PRE_CANDIDATE
     assert network.leader() is leader
 
 

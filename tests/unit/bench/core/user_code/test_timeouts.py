@@ -12,6 +12,7 @@ from types import FrameType
 import pytest
 
 from bench.core.user_code.timeouts import SIGNAL, TimeLimitError, time_limit, time_limits
+from faults import freezes
 
 SHORT_S = 0.05
 LONG_S = 600.0
@@ -72,9 +73,20 @@ def test_endless_block_is_interrupted(block: Callable[[], None]) -> None:
         block()
 
 
-def test_fast_block_is_not_interrupted() -> None:
+def test_fast_block_is_not_interrupted(monkeypatch: pytest.MonkeyPatch) -> None:
+    has_checked = threading.Event()
+    wait = freezes.wait
+
+    def wait_after_check(event: threading.Event, seconds: float) -> bool:
+        has_checked.set()
+        return wait(event, seconds)
+
+    monkeypatch.setattr(freezes, "wait", wait_after_check)
     with time_limit(LONG_S):
-        pass
+        for _ in range(2):  # The watchdog's first check may have begun before the block.
+            has_checked.clear()
+            has_checked.wait()
+        signal.raise_signal(SIGNAL)  # One that comes before the limit has no effect.
 
 
 def test_each_of_several_blocks_has_its_own_limit() -> None:
