@@ -9,6 +9,7 @@ import itertools
 from collections.abc import Collection, Iterable, Sequence
 
 from faults.arguments import converts_arguments
+from faults.errors import UserError
 from faults.links import Link, peer_links
 
 
@@ -17,11 +18,11 @@ def isolate(node: str, nodes: Iterable[str]) -> frozenset[Link]:
     """Return the links between `node` and the other `nodes`, in both directions.
 
     `node` must be a name, not a role. Its client links count only if `nodes` has `CLIENT`.
-    Raises ValueError if there is no other node.
+    Raises UserError if there is no other node.
     """
     others = [other for other in nodes if other != node]
     if not others:
-        raise ValueError(f"cannot isolate {node}: it is alone in the cluster")
+        raise UserError(f"cannot isolate {node}: it is alone in the cluster; use more nodes")
     return split([node], others)
 
 
@@ -29,14 +30,16 @@ def isolate(node: str, nodes: Iterable[str]) -> frozenset[Link]:
 def split(*groups: Collection[str]) -> frozenset[Link]:
     """Return the links between nodes of different groups, in both directions.
 
-    A node that is in no group keeps all its links, and so forms a bridge. Raises ValueError if a node is named twice.
+    A node that is in no group keeps all its links, and so forms a bridge. Raises UserError if a node is named twice.
 
     Example: ``with cluster.inject(Cut(links=cuts.split(["n1"], ["n2", "n3"]))):``
     """
     names = list(itertools.chain.from_iterable(groups))
     duplicates = sorted({node for node in names if names.count(node) > 1})
     if duplicates:
-        raise ValueError(f"{', '.join(duplicates)} cannot be on two sides of one split")
+        raise UserError(
+            f"{', '.join(duplicates)} cannot be on two sides of one split; name each node in one group only"
+        )
     links: set[Link] = set()
     for near, far in itertools.permutations(groups, 2):
         links |= one_way(near, far)
@@ -47,10 +50,10 @@ def split(*groups: Collection[str]) -> frozenset[Link]:
 def between(a: str, b: str) -> frozenset[Link]:
     """Return both links between two endpoints, such as two nodes, or `CLIENT` and a node.
 
-    The order of the arguments does not matter. Raises ValueError if they are equal.
+    The order of the arguments does not matter. Raises UserError if they are equal.
     """
     if a == b:
-        raise ValueError(f"there is no link from {a} to itself")
+        raise UserError(f"there is no link from {a} to itself; name two different endpoints")
     return frozenset((Link(a, b), Link(b, a)))
 
 
@@ -58,11 +61,11 @@ def between(a: str, b: str) -> frozenset[Link]:
 def one_way(sources: Collection[str], targets: Collection[str]) -> frozenset[Link]:
     """Return the links from each of `sources` to each of `targets`, without the links back.
 
-    Raises ValueError if a node is on both sides.
+    Raises UserError if a node is on both sides.
     """
     both = sorted(set(sources) & set(targets))
     if both:
-        raise ValueError(f"{', '.join(both)} cannot be cut off from itself")
+        raise UserError(f"{', '.join(both)} cannot be cut off from itself; name each node on one side only")
     return frozenset(Link(source, target) for source in sources for target in targets)
 
 

@@ -9,6 +9,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from faults.arguments import TYPE_PHRASES, convert_fields, converts_arguments
+from faults.errors import UserError
 
 CLIENT = "client"
 """The endpoint of the bench's own clients, and of all others that connect to `Cluster.client_address`.
@@ -25,11 +26,11 @@ class Address(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> Address:
-        """Parse ``host:port``. Raises ValueError without a host, or without a port from 1 to 65535."""
+        """Parse ``host:port``. Raises UserError without a host, or without a port from 1 to 65535."""
         host, _, port = text.rpartition(":")
         is_port = port.isascii() and port.isdigit() and 0 < int(port) <= MAX_PORT
         if not host or not is_port:
-            raise ValueError(f"{text!r} is not an address; use host:port, such as 127.0.0.1:7001")
+            raise UserError(f"{text!r} is not an address; use host:port, such as 127.0.0.1:7001")
         return cls(host, int(port))
 
     def __str__(self) -> str:

@@ -7,6 +7,7 @@ from typing import Annotated, Literal, NamedTuple
 import msgspec
 
 from faults.arguments import convert_fields
+from faults.errors import UserError
 from faults.phrases import listed
 
 MISS_ESTIMATE = 0.05
@@ -141,7 +142,7 @@ class StoredViolation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
     def __post_init__(self) -> None:
         convert_fields(self)
         if self.reproduced > self.attempts:
-            raise ValueError("`reproduced` must not exceed `attempts`")
+            raise UserError("`reproduced` must not exceed `attempts`; count the reproductions among the attempts")
 
     @property
     def attempts_needed(self) -> int | None:

@@ -215,7 +215,7 @@ class Disks(abc.ABC):
         return None
 
     def prepare_deletion(self, node: str, kind: str) -> Callable[[], None]:
-        """Return a function that deletes the node's files of a `kind` such as "log", or raise ValueError."""
+        """Return a function that deletes the node's files of a `kind` such as "log", or raise UserError."""
         raise NotImplementedError
 
     def damage(self, node: str, damage: Damage, pattern: str) -> int:

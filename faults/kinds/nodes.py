@@ -186,7 +186,7 @@ class DiskLoss(Stop, frozen=True):
     """A kill that loses synced data: all of it, unless `older` or `without` is set.
 
     The node starts on what is left when the fault ends; the data does not return. Needs ``disk_loss``, or with `older`
-    ``older_disk``, or with `without` ``lost_files``. Raises UserError if both are set. Injecting it raises ValueError
+    ``older_disk``, or with `without` ``lost_files``. Raises UserError if both are set. Injecting it raises UserError
     if there is no copy, or for an unknown kind of files.
 
     Example: ``with cluster.inject(DiskLoss("follower")):``
@@ -238,7 +238,7 @@ class DiskLoss(Stop, frozen=True):
     def _prepare(self, cluster: Mechanisms, node: str) -> Callable[[], None]:
         """Return a function that deletes the node's data, or rolls it back to an older copy.
 
-        Raises ValueError for a missing copy or an unknown kind of files. A node that is to lose all its data may no
+        Raises UserError for a missing copy or an unknown kind of files. A node that is to lose all its data may no
         longer bootstrap the cluster, with immediate effect.
         """
         if self.without:
@@ -247,7 +247,7 @@ class DiskLoss(Stop, frozen=True):
             cluster.processes.founders.discard(node)
             return partial(cluster.disks.wipe, node)
         if node not in cluster.disks.copied:
-            raise ValueError(f"there is no copy of the disk of {node}; kill {node} and copy its disk first")
+            raise UserError(f"there is no copy of the disk of {node}; kill {node} and copy its disk first")
         return partial(cluster.disks.restore, node)
 
 

@@ -27,6 +27,7 @@ from typing import Any
 import psutil
 
 from faults import freezes, locks
+from faults.errors import UserError
 from faults.host import host
 from faults.processes import proc, supervisor
 from faults.processes.private_multiprocessing import CONTEXT, Finalize, start_forkserver, wait
@@ -444,10 +445,10 @@ def _is_halted(pid: int) -> bool:
 
 
 def wipe(folder: Path, root: Path) -> None:
-    """Delete `folder` recursively. Raises ValueError unless it is inside `root`, or a link to a folder there."""
+    """Delete `folder` recursively. Raises UserError unless it is inside `root`, or a link to a folder there."""
     target = folder.resolve()
     if root.resolve() not in target.parents:
-        raise ValueError(f"cannot wipe {folder}: {target} is not inside {root}; copy the files instead of linking them")
+        raise UserError(f"cannot wipe {folder}: {target} is not inside {root}; copy the files instead of linking them")
     if folder.is_symlink():
         folder.unlink()
     if target.exists():
@@ -457,7 +458,7 @@ def wipe(folder: Path, root: Path) -> None:
 
 
 def copy(folder: Path, to: Path, root: Path) -> None:
-    """Replace `to` with a copy of `folder`. Raises ValueError unless `to` is inside `root`."""
+    """Replace `to` with a copy of `folder`. Raises UserError unless `to` is inside `root`."""
     wipe(to, root)
     shutil.copytree(folder, to, symlinks=True)
 

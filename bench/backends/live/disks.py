@@ -12,6 +12,7 @@ from faults.disk.damage import damage_file
 from faults.disk.data_loss import DataLoss
 from faults.disk.own_files import data_files, is_inside, require_inside
 from faults.disk.sparse_files import copy_data
+from faults.errors import UserError
 from faults.kinds.mechanisms import Disks, Hits
 from faults.nodes import Damage
 from faults.processes import managed
@@ -146,11 +147,11 @@ class LiveDisks(Disks):
         return delete
 
     def _files_to_delete(self, node: str, kind: str) -> list[Path]:
-        """Return the node's files of a kind. Raises ValueError for an unknown kind, or files outside the run."""
+        """Return the node's files of a kind. Raises UserError for an unknown kind, and as `require_inside` does."""
         plan = self._nodes[node].plan
         kinds = self._system.data_files(plan)
         if kind not in kinds:
-            raise ValueError(f"{node} has no files called {kind}; there are {', '.join(kinds)}")
+            raise UserError(f"{node} has no files called {kind}; there are {', '.join(kinds)}")
         for file in kinds[kind]:
             if not is_inside(file.parent, plan.shared):
                 require_inside(file.parent, plan.folder)

@@ -421,7 +421,7 @@ class Injector:
         for link in targets:
             if isinstance(link, Link) and link not in self._backend.links.faults.states:
                 endpoints = ", ".join((*self._backend.nodes, *self._backend.processes.applications, CLIENT))
-                raise ValueError(f"there is no link {link}; a link leads from one of {endpoints} to another")
+                raise UserError(f"there is no link {link}; a link leads from one of {endpoints} to another")
 
     def _check_endpoints(self, fault: Fault, targets: Collection[Target]) -> None:
         """Raise UserError if the fault targets `CLIENT`, which has no process, or does not work on an application."""

@@ -272,3 +272,8 @@ def test_two_lasting_leaders_fire_the_split_brain_alert(prometheus: Path, tmp_pa
         response = requests.get(f"{server.url}/api/v1/alerts", headers={"Origin": "http://evil.example"}, timeout=10)
         assert "Access-Control-Allow-Origin" not in response.headers, "other origins cannot read the API"
     assert not (tmp_path / "prometheus").exists()
+
+
+def test_a_second_monitor_is_refused(cluster: LiveCluster) -> None:
+    with pytest.raises(UserError, match="it is already running; use "):
+        cluster.monitor()

@@ -25,6 +25,7 @@ from bench.core.secrets import Secrets
 from bench.core.timeline import Exited, FileDamaged, Killed, Started, Triggered, UntrackedSyscall, select
 from bench.systems.protocol import NodePlan
 from faults.active import ActiveFaults
+from faults.errors import UserError
 from faults.kinds import Trigger
 from faults.kinds.mechanisms import Hits
 from faults.links import UP, Link, LinkState, Mode
@@ -146,6 +147,8 @@ def test_lost_files_are_only_those_in_the_nodes_folder(
         with pytest.raises(ValueError, match="outside the node's folder"):
             refused()
     assert (tmp_path / "mine/1").exists()
+    with pytest.raises(UserError, match="n1 has no files called manners; there are "):
+        disks.prepare_deletion("n1", "manners")
 
 
 def test_links_drop_and_count_datagrams_only_during_a_cut(one: OneNode) -> None:
