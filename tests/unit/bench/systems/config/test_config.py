@@ -19,7 +19,6 @@ from bench.runs.manifest import RunKind
 from bench.runs.specs import Requirements, spec_of
 from bench.systems.config.http import ConfiguredConnection, build_request, parse_response
 from bench.systems.config.node import update_config_file
-from bench.systems.config.reading import read
 from bench.systems.config.releases import Release
 from bench.systems.config.schema import SystemConfig
 from bench.systems.config.templates import fill, fill_command, fill_table
@@ -28,33 +27,7 @@ from bench.workloads.key_value.requests import Cas, Delete, Get, Put
 from faults.errors import UserError
 from faults.links import Address
 from faults.network.http_client import HttpClient, HttpResponse
-
-CONSUL_LIKE = """
-command = "./mydb --id {node} --peers {peers}"
-each = "{node}=http://{peer}"
-
-[put]
-path = "/kv/{key}"
-body = { value = "{value}", note = ["for {key}"] }
-index = "index"
-failed_statuses = [503]
-
-[get]
-path = "/kv/{key}?fresh"
-value = "found[0].value"
-index = "found[0].index"
-
-[cas]
-path = "/kv/{key}"
-body = { value = "{value}", cas = "{expected}" }
-succeeded = "done"
-"""
-
-
-def load_config(tmp_path: Path, text: str = CONSUL_LIKE) -> SystemConfig:
-    file = tmp_path / "mydb.toml"
-    file.write_text(text)
-    return read(file)
+from tests.unit.bench.systems.config.configs import load_config
 
 
 def test_lists_become_several_arguments_or_lines() -> None:

@@ -8,7 +8,7 @@ import pytest
 from bench.systems.config.reading import read
 from bench.systems.config.vocabulary import ACTIONS
 from faults.errors import UserError
-from tests.unit.bench.systems.config.test_config import load_config
+from tests.unit.bench.systems.config.configs import load_config
 
 
 @pytest.mark.parametrize(

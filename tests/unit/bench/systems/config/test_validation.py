@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from faults.errors import UserError
-from tests.unit.bench.systems.config.test_config import load_config
+from tests.unit.bench.systems.config.configs import load_config
 
 
 @pytest.mark.parametrize(
