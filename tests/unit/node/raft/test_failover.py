@@ -124,17 +124,15 @@ def test_last_message_over_a_lost_connection_delays_the_election_only_briefly() 
 
 
 def test_response_from_the_leader_clears_suspicion() -> None:
-    """If n2 still suspected the leader, it would vote for n3."""
-    network = Network(3)
-    leader = network.bootstrap()
-    network.advance(0.25)
-    network.nodes["n2"].report_unreachable("n1", network.now)
-    network.advance(0.25)
-    network.cut = {("n1", "n3"), ("n3", "n1")}
-    network.nodes["n3"].report_unreachable("n1", network.now)
-    network.advance(0.25)
-    assert network.nodes["n3"].role is Role.PRE_CANDIDATE
-    assert network.leader() is leader
+    """Without the response, the leader's next message might be its last, and would delay the election only briefly."""
+    node = follower()
+    append(node, term=1, prev=(1, 1), terms=[])
+    node.report_unreachable("n2", NOW)
+    node.receive(PreVoteResponse(sender="n2", recipient="n1", term=1, next_term=2, granted=False), NOW)
+    node.take_effects()
+    append(node, term=1, prev=(1, 1), terms=[])
+    assert node.deadline == NOW + TIMING.heartbeat_timeout_s
+    assert not ask_vote(node, sender="n3", term=2, last=(1, 1))
 
 
 def test_steady_heartbeats_clear_suspicion_after_a_round_trip() -> None:
