@@ -18,11 +18,18 @@ from bench.core.workload import Workload
 from bench.systems.config import reading
 from bench.systems.config.functions import ClientFile
 from bench.systems.config.releases import Release, search_path
-from bench.systems.config.schema import NodeAction, SystemConfig
+from bench.systems.config.schema import (
+    ACTIONS,
+    GUARANTEES,
+    NUMBERS,
+    QUERIES,
+    WITHOUT_LOCAL_READS,
+    NodeAction,
+    SystemConfig,
+)
 from bench.systems.config.secrets import secrets_of
 from bench.systems.config.spelling import JOINT, check_spelling
 from bench.systems.config.templates import fields_in, fill, settings_fields
-from bench.systems.config.vocabulary import ACTIONS, GUARANTEES, NUMBERS, QUERIES, WITHOUT_LOCAL_READS
 from bench.systems.files import with_referenced_files
 from bench.systems.protocol import MissingCapability, NodePlan, SystemDefinition
 from bench.systems.spec import COMMAND, NAMES, NODE_ARGUMENTS, NODE_CONFIG, SHIPPED, WORKLOAD_OPTION, SystemSpec

@@ -20,9 +20,8 @@ from bench.core.errors import UnsupportedError
 from bench.core.operations import Access, AdminRequest, Outcome, Request, Response
 from bench.core.text.phrases import without_middle
 from bench.systems.config.functions import FunctionConnection
-from bench.systems.config.schema import CasRequest, GetRequest, RequestSpec, SystemConfig
+from bench.systems.config.schema import CasRequest, GetRequest, RequestSpec, SystemConfig, to_jmespath
 from bench.systems.config.templates import fill, fill_table
-from bench.systems.config.vocabulary import to_jmespath
 from bench.systems.sessions import HttpConnection
 from bench.workloads.key_value.requests import MISMATCH
 from faults.links import Address

@@ -13,8 +13,7 @@ from typing import Any
 import msgspec
 
 from bench.systems.config import schema
-from bench.systems.config.schema import SystemConfig
-from bench.systems.config.vocabulary import GUARANTEES
+from bench.systems.config.schema import GUARANTEES, SystemConfig
 
 DIALECT = "http://json-schema.org/draft-07/schema#"
 """The newest dialect that all common TOML editors support. It is a name, which they do not fetch."""

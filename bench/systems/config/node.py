@@ -18,10 +18,9 @@ from bench.systems.config.functions import CallError, FunctionConnection
 from bench.systems.config.http import REDIRECTIONS, SUCCESSFUL
 from bench.systems.config.queries import Queries
 from bench.systems.config.releases import build_argv, inherited_environment
-from bench.systems.config.schema import LeaderAction, NodeAction, SystemConfig
+from bench.systems.config.schema import LeaderAction, NodeAction, SystemConfig, as_list
 from bench.systems.config.templates import Fields, fields_in, fill, fill_table
 from bench.systems.config.tls import HandshakeErrors, Tls, address_of, request_url
-from bench.systems.config.vocabulary import as_list
 from bench.systems.direct_traffic import DirectTraffic
 from bench.systems.program import MAX_LINE_CHARS, ProgramProcess
 from bench.systems.protocol import NodePlan

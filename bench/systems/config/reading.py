@@ -11,7 +11,8 @@ from msgspec import inspect
 from bench import option_name
 from bench.core import encodings
 from bench.systems.config.extending import with_base
-from bench.systems.config.schema import InlineSystemConfig, SystemConfig
+from bench.systems.config.schema import SystemConfig
+from bench.systems.config.validation import InlineSystemConfig, ValidatedConfig
 from faults.errors import UserError
 
 MAX_FILE_BYTES = 1024 * 1024
@@ -30,7 +31,7 @@ def read(file: Path) -> SystemConfig:
             raise UserError(f"more than {MAX_FILE_BYTES} bytes, too many for a system config; is it the right file?")
         with _decoding("TOML"):
             keys = msgspec.toml.decode(encodings.decode(content))
-            return msgspec.convert(with_base(keys), SystemConfig)
+            return msgspec.convert(with_base(keys), ValidatedConfig)
     except OSError as error:
         raise UserError(f"{file} cannot be read: {error.strerror}") from error
     except UserError as error:

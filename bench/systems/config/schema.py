@@ -19,8 +19,7 @@ from bench.core.body import MAX_NODES
 from bench.core.case import Count, PositiveSeconds, TimeoutScale
 from bench.core.expected import Expected
 from bench.systems.config.templates import fields_in
-from bench.systems.config.validation import validate
-from bench.systems.config.vocabulary import ACTIONS, LISTS, QUERIES, WITHOUT_LOCAL_READS, as_list
+from bench.workloads.transactions.workload import RUN_LEVELS
 from faults.errors import UserError
 
 T = TypeVar("T", bound="SystemConfig | Role")
@@ -30,6 +29,34 @@ MIN_VALUE_BYTES = 32
 ARGUMENTS = "{arguments...}"
 """The placeholder for extra arguments in a command. By default they are appended."""
 SHELL_SCRIPT = re.compile(r"\s*\S*sh +-\w*c ")
+LISTS = ("nodes", "peers", "members", "peers...", "members...")
+"""The template fields that list several nodes."""
+GUARANTEES = {
+    "isolation": RUN_LEVELS,
+    "delivery": ("at-least-once", "at-most-once", "exactly-once"),
+    "served_by": ("all", "leader", "own-copy"),
+    "member_lists": ("all", "leader"),
+    "consistency": ("linearizable", "linearizable-writes", "eventual"),
+    "deletes": ("idempotent", "strict"),
+    "monotonic_reads": ("none", "stale", "all"),
+    "leaders": ("one-per-term", "one-at-a-time"),
+    "role_and_term": ("separate", "atomic"),
+    "persisted_terms": ("led", "all"),
+    "removed_nodes": ("may-exit", "keep-running"),
+    "synchronous_replication": ("true", "false"),
+    "by_design": ("undecided", "nothing-else"),
+}
+"""The keys by which a system config states its claims, with their values. A key may also name an option: "{level}"."""
+WITHOUT_LOCAL_READS = "local_reads:"
+"""The beginning of an entry of `unsupported` that excludes one node or role from the comparison of copies."""
+ACTIONS = (
+    *("init", "started", "ready", "leader", "advertised_leader", "members", "status"),
+    *("join", "leave", "transfer", "snapshot", "stop", "stacks"),
+)
+QUERIES = ("leader", "members", "status")
+"""The actions that make up a status, in the order in which they run."""
+NUMBERS = ("term", "last_index", "commit_index", "applied_index", "snapshot_index")
+"""The fields of `NodeStatus` that are integers."""
 Word = Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z]\w*\Z")]
 JsonPath = str
 Statuses = tuple[Annotated[int, msgspec.Meta(ge=100, le=599)], ...]
@@ -532,16 +559,6 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
             return self.first_port_for("clients")
         raise UserError(f'at ports: no port is for {users}; mark one as "{users}" or "clients and peers"')
 
-    def __post_init__(self) -> None:
-        validate(self)
-
-
-class InlineSystemConfig(SystemConfig, frozen=True, kw_only=True):
-    """A system config given on the command line."""
-
-    folder: str
-    """The command's working directory."""
-
 
 def _with_additions(table: T, arguments: str, lines: str) -> T:
     """Return a copy of a config or role with extra command-line `arguments`, and extra `lines` in its first file."""
@@ -557,3 +574,17 @@ def _with_additions(table: T, arguments: str, lines: str) -> T:
         first = next(iter(files))
         files[first] = f"{files[first].rstrip()}\n{lines}\n"
     return msgspec.structs.replace(table, command=commands or "", files=files)
+
+
+def as_list(value: str | Iterable[str]) -> list[str]:
+    """Return the items of a key that takes one string or several."""
+    if isinstance(value, str):
+        return [value] if value else []
+    return list(value)
+
+
+def to_jmespath(path: str) -> str:
+    """Convert a plain path such as ``kvs.0.mod-revision`` to JMESPath. Any other path is JMESPath already."""
+    if not re.fullmatch(r"[\w-]+(\.[\w-]+)*", path):
+        return path
+    return "".join(f"[{part}]" if part.isdigit() else f'."{part}"' for part in path.split(".")).removeprefix(".")

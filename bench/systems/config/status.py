@@ -12,9 +12,8 @@ from bench.systems.config.definition import Definition
 from bench.systems.config.functions import CallError
 from bench.systems.config.http import extract, wrong_path
 from bench.systems.config.node import ConfiguredNode
-from bench.systems.config.schema import SystemConfig
+from bench.systems.config.schema import NUMBERS, QUERIES, SystemConfig, to_jmespath
 from bench.systems.config.templates import fields_in
-from bench.systems.config.vocabulary import NUMBERS, QUERIES, to_jmespath
 from bench.systems.protocol import NodePlan
 from faults.errors import UserError
 from faults.links import LOCALHOST

@@ -16,7 +16,7 @@ from bench.core.verdict import Verdict, combined
 from bench.runs.check_table import TRACE_CHECKS
 from bench.runs.checking import check_all
 from bench.systems.bundled.konsul import KonsulDefinition
-from bench.systems.config.vocabulary import GUARANTEES
+from bench.systems.config.schema import GUARANTEES
 from bench.systems.spec import SystemSpec
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value import CLIENTS, KEY_VALUE

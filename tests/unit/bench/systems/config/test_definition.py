@@ -6,8 +6,7 @@ import pytest
 
 from bench.core.capabilities import CAPABILITIES
 from bench.systems.config.definition import NEEDED_ACTIONS, NEEDED_KEYS, NEEDS_ONE_SHARD, load, ruled_out
-from bench.systems.config.schema import Role, SystemConfig
-from bench.systems.config.vocabulary import GUARANTEES
+from bench.systems.config.schema import GUARANTEES, Role, SystemConfig
 from bench.systems.spec import SystemSpec
 from bench.workloads import FUNCTIONS
 from faults.errors import UserError

@@ -13,8 +13,8 @@ from click.testing import CliRunner
 
 from bench.commands.main import cli
 from bench.systems.config.json_schema import json_schema
+from bench.systems.config.schema import LISTS
 from bench.systems.config.validation import FIELDS
-from bench.systems.config.vocabulary import LISTS
 from tests.docs import PAGES, ROOT
 from tests.marks import require_tool
 

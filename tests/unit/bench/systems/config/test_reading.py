@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from bench.systems.config.reading import read
-from bench.systems.config.vocabulary import ACTIONS
+from bench.systems.config.schema import ACTIONS
 from faults.errors import UserError
 from tests.unit.bench.systems.config.configs import load_config
 
