@@ -14,6 +14,7 @@ A pytest test needs no import, because the fixture `cluster` is a `Cluster`. Sta
 * Errors: `UserError`, and its subclasses `WaitTimeoutError`, `DidNotStartError`, `NoSuchNodeError` and
   `UnsupportedError`.
 * Your own checks: functions from `Evidence` to a `CheckResult` with a `Verdict`, or `linearizable_as` with your model.
+  The timeline has each `Record`, such as `FaultBegan`, `FaultEnded`, `Started`, `Stopped` and `Status`.
 
 docs/guides/pytest.md is the guide.
 """
@@ -29,6 +30,7 @@ from bench.core.errors import DidNotStartError, NoSuchNodeError, UnsupportedErro
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Join, Leave, Operation, Outcome, Perform, Request, TakeSnapshot, Transfer
 from bench.core.status import NodeStatus
+from bench.core.timeline import FaultBegan, FaultEnded, Record, Started, Status, Stopped
 from bench.core.verdict import CheckResult, Verdict
 from bench.core.violation import FailureSignature, Precondition, StoredViolation
 from bench.core.workload import Rate
@@ -82,6 +84,8 @@ __all__ = [
     "Evidence",
     "FailedFsync",
     "FailureSignature",
+    "FaultBegan",
+    "FaultEnded",
     "FileSyscall",
     "Freshness",
     "FullDisk",
@@ -108,6 +112,7 @@ __all__ = [
     "Process",
     "Put",
     "Rate",
+    "Record",
     "Request",
     "Reset",
     "RoundContext",
@@ -115,6 +120,9 @@ __all__ = [
     "Shutdown",
     "Sides",
     "SlowDisk",
+    "Started",
+    "Status",
+    "Stopped",
     "StoredViolation",
     "Strand",
     "TakeSnapshot",

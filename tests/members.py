@@ -4,7 +4,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from bench.api import Cluster, Settings
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from tests.live.clusters import TOYS
 from tests.runs import run_test
 

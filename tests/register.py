@@ -7,7 +7,7 @@ from pathlib import Path
 from bench.api import CheckResult, Cluster, Settings
 from bench.backends.live.backend import LiveCluster
 from bench.core.timeline import Record, Remark, Status, select
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from tests.live.clusters import TOYS
 from tests.model.toy import MODES, ToyBackend
 from tests.runs import run_test

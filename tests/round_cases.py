@@ -6,7 +6,8 @@ from pathlib import Path
 
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.verdict import Visibility
-from bench.runs.runner import Run, run_case
+from bench.runs.result import Run
+from bench.runs.runner import run_case
 from tests.runs import ROUND_SETTINGS
 
 OWN_ROUNDS = '''

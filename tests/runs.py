@@ -8,7 +8,8 @@ from typing import Any
 from bench.core.case import Case, NodeSettings, PlannedRound, Rounds, Settings
 from bench.report.run_view import view_of
 from bench.runs.manifest import RunKind
-from bench.runs.runner import OnFailure, Run, open_run, run_case
+from bench.runs.result import Run
+from bench.runs.runner import OnFailure, open_run, run_case
 from bench.runs.specs import Requirements, spec_of
 from bench.scenarios.rounds import ROUNDS
 from bench.systems.spec import SystemSpec

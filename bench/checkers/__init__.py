@@ -1,6 +1,6 @@
 """Checks that turn the evidence of a run into results. They do no I/O, so a stored run can be checked again.
 
-No check changes another's verdict. INVALID cites the records that contradict each other. VALID covers only what was
+No check reads another's result. INVALID cites the records that contradict each other. VALID covers only what was
 examined: a check with nothing to examine is SKIPPED, and one whose evidence is incomplete is UNKNOWN.
 
 Safety (INVALID):
@@ -33,5 +33,5 @@ Diagnosis:
 * `preconditions`: the events that another run needs to reproduce it.
 
 The checks of what clients read and write belong to their workload: see `bench.workloads`.
-`bench.runs.check_table` lists all checks.
+`bench.verdicts.table` has the record of each check.
 """

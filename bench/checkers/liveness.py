@@ -55,6 +55,7 @@ from bench.core.timeline import (
     Started,
     Status,
     Stopped,
+    watched_keys,
 )
 from bench.core.verdict import CheckResult, Verdict, cite, passed
 from bench.core.violation import SPLIT_VIEWS, FailureSignature
@@ -168,7 +169,7 @@ def _find_outages(evidence: Evidence, *, is_traced: bool) -> tuple[list[Outage |
     deadline_s = evidence.settings.deadline_s
     suspected: list[Outage | None] = []
     examined_s = 0.0
-    shard_keys = [key for found in evidence.records(ShardsFound) for key in found.keys]
+    shard_keys = watched_keys(evidence.records(ShardsFound))
     for majority in majorities(evidence):
         if _awake_s(majority, evidence) <= deadline_s:
             continue

@@ -17,7 +17,7 @@ from bench.core.analysis.periods import Period, after_awake, awake_between, clus
 from bench.core.case import Settings
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
-from bench.core.timeline import FaultBegan, FaultEnded, ShardsFound
+from bench.core.timeline import FaultBegan, FaultEnded, ShardsFound, watched_keys
 from bench.core.verdict import CheckResult, Verdict
 from faults.links import CLIENT
 from faults.phrases import listed
@@ -55,7 +55,7 @@ def service_resumes_during_faults(evidence: Evidence) -> list[CheckResult]:
 def _unproven_outages(evidence: Evidence) -> Iterator[Outage]:
     """Yield the unproven outages that lasted until a heal, for each majority, kind of request and shard."""
     faults = [period for period in cluster_fault_periods(evidence) if not period.is_instant]
-    shard_keys = [key for found in evidence.records(ShardsFound) for key in found.keys]
+    shard_keys = watched_keys(evidence.records(ShardsFound))
     for ended in evidence.records(FaultEnded):
         healed = next((period for period in faults if period.until_s == ended.at_s), None)
         if healed is None or healed.until_s - healed.since_s < MIN_FAILOVER_S:

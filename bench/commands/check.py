@@ -122,7 +122,7 @@ def _check_run(run: StoredRun, system: SystemSpec | None) -> Verdict:
     state = run.state
     if state is RunState.RUNNING and run.manifest.kind is not RunKind.UP:
         raise UserError(f"{run.id} is {terminal.outcome(run)}; check it when it has ended")
-    own_checks = default_workload(system.definition).all_checks if system else ()
+    own_checks = default_workload(system.definition).checks if system else ()
     out = console()
     with out.status("checking"):
         rechecked = recheck(run, own_checks)

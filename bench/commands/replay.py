@@ -24,7 +24,7 @@ from bench.control.keep import replay_until_kept
 from bench.core.verdict import Verdict
 from bench.report.console import console, print_lines
 from bench.runs.reproduction import ReplayOutcome
-from bench.runs.runner import Run, worst_run
+from bench.runs.result import Run, worst_run
 from bench.scenarios.known_bugs import BUGS, THIRD_PARTY_BUGS
 from bench.search.case_options import CaseOptions
 from bench.search.replay import Replay, ReplayKind, ReplayOptions, systems_to_replay

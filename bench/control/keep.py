@@ -20,7 +20,8 @@ from bench.report.console import cluster_table, console, print_last, print_lines
 from bench.report.stacks import stuck_nodes
 from bench.runs import store
 from bench.runs.reproduction import retry
-from bench.runs.runner import OnFailure, Run
+from bench.runs.result import Run
+from bench.runs.runner import OnFailure
 from bench.systems.stacks.runtimes import attach_commands
 from faults.processes.signals import SIGNAL_EXIT_BASE, handled
 

@@ -59,7 +59,7 @@ class Evidence:
     """The timeout scale of the system config, which the run may override in `settings`."""
 
     def records(self, kind: type[R]) -> Iterator[R]:
-        """Yield the timeline's records that are instances of `kind`, a class of `core.timeline`, in order."""
+        """Yield the timeline's records that are instances of `kind`, such as `FaultBegan` or `Status`, in order."""
         if kind not in self._derived:
             self._derived[kind] = list(select(self.timeline, kind))
         return iter(self._derived[kind])

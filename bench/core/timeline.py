@@ -44,8 +44,10 @@ class FaultBegan(Record, frozen=True):
     """The start of a fault, recorded just before it takes effect."""
 
     number: int
+    """The fault's number in this run, which its `FaultEnded` has too."""
     fault: AnyFault
     targets: tuple[Target, ...]
+    """The nodes or links that it affects."""
     roles: dict[str, str] = {}
     """The node that "leader" or "follower" meant at that moment."""
 
@@ -245,7 +247,7 @@ class Started(NodeRecord, frozen=True):
 
 
 class Stopped(NodeRecord, frozen=True):
-    """The end of a node's process."""
+    """The end of a node's process: a kill, a shutdown or a crash."""
 
 
 class Killed(Stopped, frozen=True):
@@ -374,10 +376,11 @@ class ServiceMeasured(Record, frozen=True):
 
 
 class Status(NodeRecord, frozen=True):
-    """A node's response to a status request that was sent at `since_s`."""
+    """A node's response to a status request that was sent at `since_s`. Not every repeated response is recorded."""
 
     since_s: float
     role: str
+    """As in `Cluster.role`, such as ``"Leader"``."""
     term: int | None
     """None if unknown."""
     applied_index: int = 0
@@ -802,3 +805,8 @@ def select(timeline: Iterable[Record], kind: type[R]) -> Iterator[R]:
     """Yield the records that are instances of `kind`, in order."""
     # With the metaclass of msgspec, `isinstance` looks this method up again for each record, which is slow.
     return cast("Iterator[R]", filter(kind.__instancecheck__, timeline))
+
+
+def watched_keys(timeline: Iterable[Record]) -> list[str]:
+    """Return one key of each watched shard. The result is empty without shards."""
+    return [key for found in select(timeline, ShardsFound) for key in found.keys]

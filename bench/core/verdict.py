@@ -278,7 +278,7 @@ def worst(verdicts: Iterable[Verdict]) -> Verdict:
 
 
 Check = Callable[[Evidence], CheckResult]
-"""A check of a run's evidence. `bench.runs.check_table` lists the built-in ones."""
+"""A check of a run's evidence. `bench.verdicts.table` lists the built-in ones."""
 
 
 def combined(results: Iterable[CheckResult]) -> Verdict:

@@ -7,15 +7,17 @@ An `OpGenerator` yields a client's next request and is sent the completed operat
 
 import itertools
 import random
-from collections.abc import Callable, Collection, Generator, Sequence
+from collections.abc import Callable, Collection, Generator, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Annotated, NamedTuple
 
 import msgspec
 
+from bench.core.checker import AnyCheck, Checker
 from bench.core.evidence import Evidence
 from bench.core.history import merge_attempts
 from bench.core.operations import Access, FailedRequestError, Operation, Outcome, Request
+from bench.core.timeline import Record, watched_keys
 from bench.core.verdict import Check, CheckResult
 from faults.arguments import convert_fields, converts_arguments
 from faults.errors import UserError
@@ -71,7 +73,7 @@ class Workload:
             generator=generator,
             needs=("add", "read"),
             unread=each_served(lambda history: [READ]),  # From bench.core.workload.
-            checks=(linearizable_as(Counter),),
+            checkers=(Checker(linearizable_as(Counter), Reads.VALUES, Scope.RUN, Final.ALL),),
         )
     """
 
@@ -87,10 +89,8 @@ class Workload:
     The result is empty once the nodes together have returned every acknowledged object since that time. The recovery
     phase sends these reads until there are none, and the table of recovery checks lists any that remain.
     """
-    checks: tuple[Check, ...]
-    """Functions from the `Evidence` to a `CheckResult`."""
-    final_checks: tuple[Check, ...] = ()
-    """Further checks, which cannot decide without the final reads."""
+    checkers: tuple[Checker, ...]
+    """The records of its checks, in reporting order."""
     next_read: NextRead | None = None
     """Returns the read that continues a served one on the same connection, as in a log, or None at the end."""
     reads_consume: bool = False
@@ -115,9 +115,13 @@ class Workload:
         convert_fields(self)
 
     @property
-    def all_checks(self) -> tuple[Check, ...]:
-        """All checks of the workload, starting with those that need the final reads."""
-        return (*self.final_checks, *self.checks)
+    def checks(self) -> tuple[AnyCheck, ...]:
+        return tuple(checker.check for checker in self.checkers)
+
+
+def shard_keys(timeline: Iterable[Record], workload: Workload) -> list[str]:
+    """Return one key of each watched shard, or [] if the workload cannot write a chosen key."""
+    return [key for key in watched_keys(timeline) if workload.write and key in workload.write(key, "").objects]
 
 
 def each_served(reads: Callable[[Sequence[Operation]], Sequence[Request]]) -> Unread:

@@ -29,7 +29,8 @@ from bench.runs.reproduction import (
     why_inconclusive,
     without_rate,
 )
-from bench.runs.runner import Run, run_case, worst_run
+from bench.runs.result import Run, worst_run
+from bench.runs.runner import run_case
 from bench.runs.specs import LEFT_OUT, RunSpec, Test, WrittenSteps
 from bench.systems.config.threads import mute_drivers
 from bench.systems.spec import DEFAULT_SYSTEM, NAMES, SystemSpec

@@ -9,7 +9,6 @@ from dataclasses import replace
 import pytest
 
 from bench.checkers.fault_coverage import EFFECT_OF_FAULT, bypass_reason
-from bench.cluster.recovery.checklist import EXCLUDED_REPLICA, NO_LOCAL_READS
 from bench.core.evidence import Evidence
 from bench.core.text import event_listing
 from bench.core.timeline import RecoveryBegan
@@ -19,8 +18,9 @@ from bench.report import terminal
 from bench.report.brief import brief
 from bench.report.log_excerpts import application_excerpts, read_log
 from bench.report.run_view import RunView
-from bench.runs.checking import DATA_NOT_CHECKED, NO_DATA
-from bench.runs.runner import Run
+from bench.runs.result import Run
+from bench.verdicts.checklist import EXCLUDED_REPLICA, NO_LOCAL_READS
+from bench.verdicts.revision import DATA_NOT_CHECKED, NO_DATA
 
 MAX_ROWS = 200
 """The maximum number of tests in the table, because GitHub limits the size of a step summary."""

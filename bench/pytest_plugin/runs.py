@@ -18,6 +18,7 @@ from bench.backends.live.backend import LiveCluster
 from bench.backends.live.watchdog import out_of_descriptors
 from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.core.case import PROFILES
+from bench.core.checker import Scope
 from bench.core.errors import UnsupportedError
 from bench.core.evidence import Evidence
 from bench.core.verdict import CheckResult, Verdict, count_waivers
@@ -27,14 +28,16 @@ from bench.pytest_plugin.time_limits import STDERR, TIME_LIMITS, uncaptured
 from bench.report.brief import early_brief
 from bench.report.terminal import reason_and_advice
 from bench.runs import store
-from bench.runs.checking import CHECKS_OF_ONE_TEST, CRASHED, OUTCOME
+from bench.runs.checking import CRASHED, OUTCOME
 from bench.runs.manifest import RunKind
-from bench.runs.runner import Run, open_run
+from bench.runs.result import Run
+from bench.runs.runner import open_run
 from bench.runs.specs import Announce, Requirements, RunSpec, spec_of
 from bench.scenarios.known_bugs import BUGS
 from bench.systems import forkserver
 from bench.systems.config.threads import mute_drivers
 from bench.systems.spec import SystemSpec
+from bench.verdicts.table import BUILT_IN
 from bench.workloads import check_needs
 from faults.arguments import convert
 from faults.errors import UserError, printable, require_known
@@ -323,7 +326,7 @@ class SharedClusterRun(ClusterRun):
 
     def _is_new_at_stop(self, result: CheckResult) -> bool:
         """Leave out the UNKNOWNs about single tests, or the module's last test would get those of a skipped one."""
-        is_about_one_test = any(result.check == check.__name__ for check in CHECKS_OF_ONE_TEST)
+        is_about_one_test = result.check in BUILT_IN and BUILT_IN[result.check].scope is Scope.TEST
         return super()._is_new_at_stop(result) and (result.verdict.is_failure or not is_about_one_test)
 
     def _check_marker(self, item: pytest.Item) -> None:

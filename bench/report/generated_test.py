@@ -206,7 +206,7 @@ def _caveats(case: Case, source: Path, manifest: Manifest | None) -> tuple[list[
 
 
 def _statements(body: Steps, manifest: Manifest | None) -> list[str]:
-    asserts = manifest is not None and checking.name_of(linearizable) in manifest.checks
+    asserts = manifest is not None and linearizable.__name__ in manifest.checks
     return write_steps(list(map(_from_working_folder, body.steps)), len(body.names.nodes), asserts=asserts)
 
 

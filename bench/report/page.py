@@ -17,7 +17,6 @@ from markupsafe import Markup
 from bench import PROGRAM
 from bench.checkers.traces import transitions
 from bench.checkers.traces.rules import BY_NAME
-from bench.cluster.recovery.checklist import ChecklistRow, RecoveryCheck
 from bench.core.analysis import periods
 from bench.core.case import Rounds
 from bench.core.text.events import Event, of_faults
@@ -39,9 +38,11 @@ from bench.report.log_panel import log_panel
 from bench.report.run_view import RunView, view_of
 from bench.report.shapes import Chart
 from bench.report.stacks import stuck_nodes
-from bench.runs import checking, store
+from bench.runs import store
 from bench.runs.store import RunState, StoredRun
 from bench.scenarios.known_bugs import BUGS
+from bench.verdicts import table
+from bench.verdicts.checklist import ChecklistRow, RecoveryCheck
 
 STATIC = Path(__file__).with_name("static")
 SCRIPTS = ("chart.js", "topology.js", "page.js")
@@ -196,7 +197,7 @@ def _opening_s(violation: CheckResult, at_s: float, faults: Sequence[FaultSummar
 
 def describe_check(check: str) -> str:
     """Return the first paragraph of a built-in check's docstring, or "" for other names."""
-    function = checking.find(check)
+    function = table.find(check)
     docstring = inspect.getdoc(function) if function else None  # Since Python 3.13, None has a docstring too.
     first_paragraph = (docstring or "").partition("\n\n")[0]
     return " ".join(first_paragraph.split())

@@ -13,7 +13,6 @@ from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.checkers.followers import followers_serve
 from bench.checkers.logs import VOLATILE
 from bench.checkers.waivers import LAST_ERROR
-from bench.cluster.recovery.checklist import ChecklistRow, CheckState, recovery_checks
 from bench.core.analysis.membership import Membership
 from bench.core.analysis.periods import active_faults, down_periods, fault_periods
 from bench.core.case import Case, Rounds
@@ -39,13 +38,14 @@ from bench.report.causes import black_box_causes
 from bench.report.link_lanes import link_clues
 from bench.report.log_excerpts import log_excerpts
 from bench.report.stacks import MAX_STACKS, stuck_nodes
-from bench.runs.checking import NO_DATA
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.specs import LEFT_OUT
 from bench.runs.store import CASE, RunState, StoredRun
 from bench.scenarios.rounds import ROUNDS
 from bench.scenarios.steps.codegen import write_steps
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
+from bench.verdicts.checklist import ChecklistRow, CheckState, recovery_checks
+from bench.verdicts.revision import NO_DATA
 from faults.phrases import listed, times
 
 RECENT_S = 1.0

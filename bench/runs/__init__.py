@@ -1,7 +1,7 @@
 """One run, from its specification to its stored verdict.
 
 * `runner`: the lifecycle of every run. `specs` has its inputs, and `outcomes` turns its errors into results.
-* `checking`: the selection and execution of its checks. `check_table` lists the built-in ones.
+* `checking`, `early_checks`: the execution of its checks, at its end and before. `result` has what they found.
 * `store`, `manifest`, `folders`: its folder on disk.
 * `round_files`, `case_file`: the loaders of the rounds and cases that users name.
 * `scenario_replay`, `history_file`: the replay of a pytest file, and the check of a history from another tool.

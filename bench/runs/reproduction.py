@@ -17,7 +17,7 @@ from bench.core.verdict import Anomaly, CheckResult, Verdict, by_precedence, dis
 from bench.core.violation import CONNECTED, ISOLATED, Precondition, StoredViolation, is_covered
 from bench.runs.checking import OUTCOME
 from bench.runs.outcomes import FAILED_WAIT
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from bench.runs.specs import LEFT_OUT
 from faults.phrases import counted
 

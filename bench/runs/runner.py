@@ -7,26 +7,24 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from bench import PROGRAM
 from bench.backends.live.backend import LiveBackend, LiveCluster
 from bench.checkers.client_errors import unless_client_error
 from bench.checkers.fault_coverage import coverage_of
 from bench.checkers.notes import with_notes
 from bench.checkers.preconditions import why_unmet
 from bench.checkers.unproven_outages import failover_s
-from bench.cluster.backend import fail_fast
+from bench.cluster.backend.fail_fast import POLL_S
 from bench.cluster.cluster import Cluster
 from bench.cluster.earlier_keys import release_earlier_keys
 from bench.cluster.other_workloads import recover_all_workloads
-from bench.cluster.recovery.checklist import finished_recovery
 from bench.cluster.recovery.phase import RecoveryPhase
 from bench.cluster.recovery.probes import lacks_leader
 from bench.cluster.recovery.service_probes import ServiceProbes
-from bench.core.case import Case, Rounds
+from bench.core.case import Case
 from bench.core.coverage import Coverage
 from bench.core.errors import FailFastError, UnsupportedError, WaitTimeoutError
 from bench.core.evidence import Evidence
@@ -39,20 +37,21 @@ from bench.core.timeline import (
     Remark,
     RoundsStopped,
     ScenarioFailed,
-    StacksDumped,
     StopCause,
     select,
 )
 from bench.core.user_code.timeouts import TimeLimitError, time_limit
 from bench.core.user_code.tracebacks import is_raised_by_user
-from bench.core.verdict import CheckResult, Remedy, Verdict, by_precedence, combined, count_waivers, first_violation
-from bench.core.violation import is_covered
+from bench.core.verdict import CheckResult, Remedy, Verdict, combined, count_waivers, first_violation
 from bench.runs import checking, store
 from bench.runs.checking import OUTCOME
+from bench.runs.early_checks import EarlyChecks
 from bench.runs.manifest import RunKind
 from bench.runs.outcomes import FAILED_WAIT, NEVER_SERVED, STOPPED, TIME_LIMIT, Phase, classify, timeout_fails_test
+from bench.runs.result import Run
 from bench.runs.specs import LIMIT_S, Announce, RunSpec, SearchHooks, Test, prepare_case
-from bench.runs.store import CheckResults, Recording, StoredRun
+from bench.runs.store import CheckResults, Recording
+from bench.verdicts.checklist import finished_recovery
 from bench.workloads import default_workload
 from bench.workloads.key_value.durability import acknowledged_writes_survive, count_verified
 from faults.errors import DISK_FULL_ERRNOS, UserError
@@ -151,53 +150,6 @@ def run_case(
     return session.run
 
 
-@dataclass(frozen=True)
-class Run:
-    """The result of a run. The evidence is in `folder`."""
-
-    folder: Path
-    results: tuple[CheckResult, ...]
-    seconds: float
-    digest: str | None
-    """A digest of all events, for simulated runs."""
-    coverage: Coverage = field(default_factory=Coverage, compare=False)
-    missed: str | None = None
-    """Why the run did not meet the precondition of its `RunSpec`, if so."""
-
-    @classmethod
-    def of_stored(cls, stored: StoredRun) -> Run:
-        """Rebuild the result of a run from its folder. Raises UserError if it has no results or a damaged file."""
-        results = stored.results()
-        if not (results and results.all):
-            raise UserError(f"{stored.id} has no result; check it with: {PROGRAM} check {stored.id}")
-        manifest = stored.manifest
-        coverage = coverage_of(stored.evidence())
-        return cls(stored.folder, results.all, manifest.seconds or 0.0, manifest.digest, coverage)
-
-    @property
-    def verdict(self) -> Verdict:
-        return combined(self.results)
-
-    @property
-    def decisive(self) -> CheckResult:
-        """The most severe check result, which determines the run's verdict."""
-        return by_precedence(self.results)[0]
-
-    def executed_case(self, case: Case) -> Case:
-        """Return a copy of the case that lists the rounds and crash points which this run actually executed."""
-        executed = tuple(ended.round for ended in self.coverage.rounds)
-        return case.with_body(rounds=executed, repeat=1) if executed else case
-
-    @property
-    def stored(self) -> StoredRun:
-        """The run as it is on disk. Raises UserError if its folder was removed."""
-        return store.read(self.folder)
-
-
-def worst_run(runs: Iterable[Run]) -> Run:
-    return min(runs, key=lambda run: run.verdict.rank)
-
-
 class Session:
     """A run in progress: it starts a cluster, runs tests on it, and checks the evidence. `open_run` creates it."""
 
@@ -231,7 +183,7 @@ class Session:
         self._backend.diagnoses = spec.diagnose and not keeps_faults
         if spec.manifest.kind is RunKind.TEST:
             self._cluster.injector.hit_wait_s = HIT_WAIT_S * self._cluster.plan.settings.wait_factor
-            self._cluster.stated_timeout_scale = max(1, spec.stated_timeout_scale)
+            self._cluster.waits.stated_timeout_scale = max(1, spec.stated_timeout_scale)
 
     def _new_cluster(self) -> Cluster:
         spec = self._spec
@@ -309,7 +261,16 @@ class Session:
                 self._running.enter_context(self._backend.repeating(self._probes.poll_s, self._probes.poll))
             if self._keeps_faults:
                 self._backend.stacks.dump(DumpReason.HEALTH)
-            self._start_fail_fast()
+            self._watch()
+            is_read = self._spec.announce or self._spec.is_wanted or self._keeps_faults
+            if self._spec.manifest.backend == "live" and is_read:
+                self._running.enter_context(self._backend.repeating(POLL_S, self._backend.fail_fast.check_if_due))
+            self._running.callback(self._backend.fail_fast.stop)
+
+    def _watch(self) -> None:
+        """Look for violations while the next test runs."""
+        policy = EarlyChecks(self._spec, self._backend, self._recording, self.evidence_so_far, self._keeps_faults)
+        self._backend.fail_fast.policy = policy
 
     def _report_slow_start(self, record: Record) -> None:
         is_starting = not (self._backend.state.lifecycle.has_been_ready or self._backend.state.is_forming)
@@ -326,64 +287,6 @@ class Session:
         cluster = self.started_cluster()
         assert isinstance(cluster, LiveCluster)
         return cluster
-
-    # The checks during the run
-
-    def _start_fail_fast(self) -> None:
-        spec = self._spec
-        backend = self._backend
-        self._watch()
-        if spec.manifest.backend == "live" and (spec.announce or spec.is_wanted or self._keeps_faults):
-            self._running.enter_context(backend.repeating(fail_fast.POLL_S, backend.fail_fast.check_if_due))
-        self._running.callback(backend.fail_fast.stop)
-
-    def _watch(self) -> None:
-        """Look for violations while the next test runs."""
-        policy = fail_fast.FailFastPolicy(
-            self._find_violations, self._stops_run, self._announce, self._shortens_recovery, self._keeps_faults
-        )
-        self._backend.fail_fast.watch(policy)
-
-    def _find_violations(self, evidence: Evidence, since_s: float) -> list[CheckResult]:
-        spec = self._spec
-        if self._keeps_faults:
-            return checking.violations_among(checking.check_all(spec.checks, self.evidence_so_far()))
-        checks = spec.checks
-        if not (spec.case and isinstance(spec.case.body, Rounds)):  # A test's own check may need the whole run.
-            checks = tuple(check for check in checks if not checking.is_user_check(check))
-        return checking.violations_so_far(checks, evidence, since_s)
-
-    def _stops_run(self, certain: Sequence[CheckResult]) -> bool:
-        is_wanted = self._keeps_faults or bool(self._spec.is_wanted and self._spec.is_wanted(certain))
-        if is_wanted:
-            self._stacks_at(certain[0])
-        return is_wanted
-
-    def _announce(self, evidence: Evidence, found: CheckResult) -> None:
-        if self._spec.announce:
-            known = list(evidence.records(StacksDumped))
-            dumps = [dump for dump in self._stacks_at(found) if dump not in known]
-            self._store_secrets()
-            self._spec.announce(self.folder, replace(evidence, timeline=(*evidence.timeline, *dumps)), found)
-
-    def _store_secrets(self) -> None:
-        """Prepare the unfinished run for a report, which hides the secrets in its log."""
-        if self._recording:
-            self._recording.store_secrets()
-
-    def _stacks_at(self, found: CheckResult) -> list[StacksDumped]:
-        """Return the nodes' stack dumps for the outage `found`, dumping now if needed. [] for any other violation."""
-        backend = self._backend
-        if found.verdict is not Verdict.OUTAGE:
-            return []
-        with backend.processes.faults.lock:  # Wait for a dump in progress.
-            dumps = [dump for dump in select(backend.timeline, StacksDumped) if dump.at_s >= (found.at_s or 0.0)]
-            return dumps or backend.stacks.dump(DumpReason.OUTAGE)
-
-    def _shortens_recovery(self, found: CheckResult) -> bool:
-        if self._spec.is_wanted:  # The wanted violation may still follow a crash or an outage.
-            return found.verdict is Verdict.INVALID
-        return not is_covered(str(found.signature), self._spec.ignored)
 
     # The test
 
@@ -528,7 +431,8 @@ class Session:
             checked = tuple(result for result in checked if result.at_s is None or result.at_s >= since_s)
         results = self._with_outcomes(checked, self._outcomes[self._checked_outcomes :], evidence)
         self._checked_outcomes = len(self._outcomes)
-        self._store_secrets()
+        if self._recording:
+            self._recording.store_secrets()  # A report hides them in the log of the unfinished run.
         return Run(self.folder, results.all, evidence.end_s, None)
 
     def failure_so_far(self) -> CheckResult | None:

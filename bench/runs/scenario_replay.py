@@ -9,7 +9,7 @@ import pytest
 
 from bench import option_prefix
 from bench.runs import store
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 

@@ -13,28 +13,27 @@ from msgspec import Meta
 from bench import PROGRAM
 from bench.backends.live.capabilities import why_unsupported_here
 from bench.checkers.fault_coverage import some_fault_hit
-from bench.checkers.unproven_outages import service_resumes_during_faults
 from bench.cluster.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.cluster.round_engine.modifiers import MODIFIERS
 from bench.cluster.round_engine.runner import RoundRunner
 from bench.core.body import MAX_NODES, ClusterSize, NodeNames
 from bench.core.case import Case, LoadSize, Plan, Rounds, Settings, TimeoutScale
+from bench.core.checker import AnyCheck, Reads
 from bench.core.evidence import Evidence
 from bench.core.schedule import Admin, Schedule
 from bench.core.steps import Steps, Wait
 from bench.core.verdict import Check, CheckResult, Remedy, Verdict, Visibility
 from bench.core.violation import Precondition
 from bench.core.workload import Workload
-from bench.runs import checking
-from bench.runs.check_table import TRACE_CHECKS, AnyCheck
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.round_files import check_unsupported, known_rounds
 from bench.scenarios.rounds import MEASURING_ROUNDS, Round
 from bench.scenarios.steps.calls import run_steps
 from bench.systems.protocol import SystemDefinition
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
-from bench.workloads import check_needs, default_workload, find_workload, needs_of
+from bench.verdicts.table import BUILT_IN, checks_of_run, is_user_check, name_of
+from bench.workloads import check_needs, default_workload, find_workload, needs_of, supported_workloads
 from faults.arguments import convert_fields
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError, require_known
@@ -164,9 +163,10 @@ def spec_of(
         timeout_scale=required.timeout_scale,
     )
     own_checks = required.checks or ()
-    workload = checking.workload_of(own_checks, definition)
+    has_only_own_checks = any(map(is_user_check, own_checks)) and not supported_workloads(definition)
+    workload = None if has_only_own_checks else default_workload(definition)
     spec = _new_spec(manifest, definition, own_checks, workload)
-    dropped = [checking.name_of(check) for check in TRACE_CHECKS if check not in spec.checks]
+    dropped = [name for name, each in BUILT_IN.items() if each.reads is Reads.TRACES and each.check not in spec.checks]
     skipped = tuple(CheckResult(name, Verdict.SKIPPED, str(definition.why_unsupported("traces"))) for name in dropped)
     spec = replace(spec, start="ready" if required.start else "deferred")
     stated_scale = required.timeout_scale or (required.settings or Settings()).timeout_scale
@@ -181,13 +181,11 @@ def _new_spec(
     visibility = manifest.visibility
     if definition.why_unsupported("traces") is not None:
         visibility = Visibility.BLACK_BOX
-    checks = checking.checks_of_run(own_checks, visibility, workload)
-    if manifest.kind is not RunKind.TEST:  # A search ends its faults at any moment, and has rounds that await outages.
-        checks = tuple(check for check in checks if check is not service_resumes_during_faults)
+    checks = checks_of_run(own_checks, visibility, workload, is_test=manifest.kind is RunKind.TEST)
     manifest = msgspec.structs.replace(
         manifest,
         workload=(workload or default_workload(definition)).name,
-        checks=tuple(map(checking.name_of, checks)),
+        checks=tuple(map(name_of, checks)),
         visibility=visibility,
         version=definition.find_version(),
         guarantees=dict(definition.guarantees),

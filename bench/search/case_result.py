@@ -10,7 +10,7 @@ from bench.core.coverage import Coverage
 from bench.core.verdict import CheckResult, Verdict, distinct_violations, signature
 from bench.core.violation import StoredViolation
 from bench.runs.reproduction import find_in, stored_violation
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from bench.search.context import CaseEvent
 
 

@@ -15,7 +15,8 @@ from bench.core.verdict import Verdict, Visibility
 from bench.core.violation import StoredViolation
 from bench.runs import store
 from bench.runs.reproduction import REPRODUCTION_ATTEMPTS, find_in
-from bench.runs.runner import OnFailure, Run, run_case
+from bench.runs.result import Run
+from bench.runs.runner import OnFailure, run_case
 from bench.runs.specs import Announce
 from bench.search.capacity import ClusterCount, most_clusters
 from bench.search.case_result import CaseResult

@@ -59,7 +59,7 @@ class CaseEvent(NamedTuple):
     explanation: str = ""
     """The text that explains the violation which the case has just reported."""
     is_idle: bool = False
-    """Whether the case only waits, under a light load (`RoundCluster.is_idle`)."""
+    """Whether the case only waits, under a light load (`RoundWaits.is_idle`)."""
 
     @property
     def signature(self) -> str:
@@ -184,7 +184,7 @@ class SearchRoundRunner(RoundRunner):
         case's first round begins.
         """
         search = self._search
-        self._cluster.on_long_wait = self._on_long_wait
+        self._cluster.waits.on_long_wait = self._on_long_wait
         self._backend.timeline.record(RoundsPlanned(self._cluster.now_s, 1))
         for name, point in search.points:
             self._tried_points[name][point] += 1
@@ -258,13 +258,14 @@ class SearchRoundRunner(RoundRunner):
         # After an outage, the cluster must get its time to return, or nothing would be read back.
         is_final = self._fail_fast.certain == self._fail_fast.violations and self._verdict is not Verdict.OUTAGE
         if is_final and self._is_ignored:
-            self._cluster.on_long_wait = None
+            self._cluster.waits.on_long_wait = None
             raise WaitTimeoutError(f"gave up a wait, because the run was already {self._verdict}")
 
     def _report(self, activity: str, seconds: float | None = None, pair: str = "") -> None:
         """Report to the search that `activity`, a round or phase, begins, or has taken `seconds` more."""
         search = self._search
-        event = CaseEvent(self._backend.plan.seed, activity, seconds=seconds, pair=pair, is_idle=self._cluster.is_idle)
+        is_idle = self._cluster.waits.is_idle
+        event = CaseEvent(self._backend.plan.seed, activity, seconds=seconds, pair=pair, is_idle=is_idle)
         counting = (
             found for found in self._fail_fast.violations if not is_covered(str(found.signature), search.ignored)
         )

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from bench.core.verdict import Verdict
 from bench.core.violation import is_covered
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from bench.search.case_result import CaseResult
 from bench.search.context import RECOVERY, CaseEvent, Executions, with_events
 from bench.search.seeds import Ranges, difference, ranges_of, union

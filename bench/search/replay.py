@@ -18,7 +18,8 @@ from bench.report.progress import showing
 from bench.runs import case_file
 from bench.runs.folders import runs_folder
 from bench.runs.reproduction import REPRODUCTION_ATTEMPTS, SKIP, Reproduction, retry, with_repeat
-from bench.runs.runner import OnFailure, Run, run_case
+from bench.runs.result import Run
+from bench.runs.runner import OnFailure, run_case
 from bench.scenarios.known_bugs import BUGS, FINDINGS, THIRD_PARTY_BUGS
 from bench.search.case_options import CaseOptions, find_case
 from bench.search.case_result import CaseResult

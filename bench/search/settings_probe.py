@@ -3,7 +3,8 @@
 from pathlib import Path
 
 from bench.core.case import LoadSize, PlannedRound, Settings
-from bench.runs.runner import Run, run_case
+from bench.runs.result import Run
+from bench.runs.runner import run_case
 from bench.scenarios.rounds import ROUNDS
 from bench.scenarios.rounds.measuring import NEEDS
 from bench.search.cases import SearchSpace

@@ -20,7 +20,7 @@ from bench.report.console import print_lines, write_report
 from bench.report.progress import duration, showing
 from bench.runs import case_file, store
 from bench.runs.reproduction import find_in, with_rate
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
 from bench.search.explore import Search

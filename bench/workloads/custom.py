@@ -7,6 +7,7 @@ from typing import Any
 
 from bench.checkers.linearizability.calls import as_calls, check_calls
 from bench.checkers.linearizability.models import Model, as_model
+from bench.core.checker import of_user
 from bench.core.evidence import Evidence
 from bench.core.operations import Invoke, Operation, Request
 from bench.core.verdict import Check, CheckResult, Verdict
@@ -77,7 +78,7 @@ def own_workload(names: Mapping[str, Any], where: str) -> Workload | None:
         generator=lambda client, rng: _requests(names["generator"], client, rng, where),
         needs=(),
         unread=each_served(reads_after),
-        checks=checks,
+        checkers=tuple(map(of_user, checks)),
     )
 
 

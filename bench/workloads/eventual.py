@@ -19,16 +19,18 @@ from bench.core.analysis.backoff import backoff_end_s
 from bench.core.analysis.membership import Membership, MemberState
 from bench.core.analysis.other_clients import unrecorded_writes
 from bench.core.analysis.periods import after_awake, cluster_fault_periods
+from bench.core.checker import Checker, Final, Reads, Scope
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Request
 from bench.core.text.phrases import short
 from bench.core.timeline import BenchFroze
 from bench.core.verdict import Anomaly, Check, CheckResult, Verdict, passed
 from bench.core.workload import KeyState, OpGenerator, WasWritten, Workload
+from bench.workloads.key_value import STALE_READS
 from bench.workloads.key_value.anomalies import shown_value
 from bench.workloads.key_value.histories import KeyHistory, key_histories
 from bench.workloads.key_value.requests import NO_KEY, Delete, Get, Put
-from bench.workloads.key_value.sessions import stale_reads_were_written
+from bench.workloads.key_value.unrecorded import without_shared_keys
 from faults.kinds import ClockJump
 from faults.phrases import counted, listed
 
@@ -307,8 +309,12 @@ EVENTUAL = Workload(
     needs=("put", "get", "eventual_consistency"),
     unread=_unread,
     write=Put,
-    checks=(stale_reads_were_written,),
-    final_checks=(writes_survive_eventually, newer_writes_win, replicas_agree),
+    checkers=(
+        Checker(writes_survive_eventually, Reads.VALUES, Scope.RUN, Final.NONE, examines=without_shared_keys),
+        Checker(newer_writes_win, Reads.VALUES, Scope.RUN, Final.NONE, examines=without_shared_keys),
+        Checker(replicas_agree, Reads.VALUES, Scope.RUN, Final.NONE, examines=without_shared_keys),
+        STALE_READS,
+    ),
     despite_other_clients=_despite_other_clients,
     request_types=(Put, Get, Delete),
 )

@@ -20,6 +20,7 @@ import msgspec
 
 from bench.checkers.fault_coverage import duplicated_writes
 from bench.checkers.linearizability.calls import violation
+from bench.core.checker import Checker, Final, Reads, Scope
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
 from bench.core.text.phrases import short
@@ -451,8 +452,11 @@ LOG_WORKLOAD = Workload(
     unread=unread_entries,
     next_read=next_page,
     write=lambda name, text: Append(f"{name}={text}"),
-    checks=(entries_were_appended, entries_keep_their_positions),
-    final_checks=(acknowledged_entries_survive,),
+    checkers=(
+        Checker(acknowledged_entries_survive, Reads.VALUES, Scope.RUN, Final.VIOLATIONS),
+        Checker(entries_were_appended, Reads.VALUES, Scope.RUN, Final.ALL),
+        Checker(entries_keep_their_positions, Reads.VALUES, Scope.RUN, Final.ALL),
+    ),
     despite_other_clients=_despite_other_clients,
     request_types=(Append, Read),
 )

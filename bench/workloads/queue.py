@@ -17,6 +17,7 @@ from bench.checkers.linearizability.calls import violation
 from bench.checkers.liveness import healed_s, settling_s
 from bench.core.analysis.backoff import backoff_end_s
 from bench.core.analysis.periods import after_awake
+from bench.core.checker import Checker, Final, Reads, Scope
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
 from bench.core.text.phrases import short
@@ -318,8 +319,11 @@ def _workload(dequeue: Dequeue, *more_needs: str) -> Workload:
         next_read=partial(_next_read, dequeue),
         reads_consume=True,
         write=lambda name, text: Enqueue(f"{name}={text}"),
-        checks=(no_message_is_unexpected, no_message_is_duplicated),
-        final_checks=(no_message_is_lost,),
+        checkers=(
+            Checker(no_message_is_lost, Reads.VALUES, Scope.RUN, Final.NONE),
+            Checker(no_message_is_unexpected, Reads.VALUES, Scope.RUN, Final.ALL),
+            Checker(no_message_is_duplicated, Reads.VALUES, Scope.RUN, Final.ALL),
+        ),
         request_types=(Enqueue, Dequeue, Take, Confirm),
     )
 

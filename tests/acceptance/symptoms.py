@@ -4,7 +4,7 @@ import re
 from typing import NamedTuple
 
 from bench.core.verdict import CheckResult, Verdict, signature
-from bench.runs.runner import Run
+from bench.runs.result import Run
 
 
 class Symptom(NamedTuple):

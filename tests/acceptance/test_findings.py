@@ -15,7 +15,7 @@ import pytest
 from bench.core.verdict import Verdict, signature
 from bench.runs import store
 from bench.runs.reproduction import REPRODUCTION_ATTEMPTS, retry
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from tests.acceptance.checkout import Checkout, install
 from tests.acceptance.symptoms import SYMPTOMS

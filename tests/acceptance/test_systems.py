@@ -8,7 +8,7 @@ import pytest
 from bench.api import Cluster, FailedFsync, FullDisk, Verdict
 from bench.core.timeline import DiskFailed
 from bench.report.terminal import explain
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from bench.scenarios import test_basics
 from bench.systems.config.definition import load
 from bench.systems.spec import SystemSpec

@@ -12,7 +12,7 @@ from bench.core.case import Plan
 from bench.core.operations import Request, Response
 from bench.core.status import NodeStatus
 from bench.core.timeline import Converged, select
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from bench.workloads.key_value.requests import GetAll
 from tests.model.backend import in_place_of_processes
 from tests.model.toy import REFUSED, ToyBackend

@@ -22,6 +22,7 @@ from bench.pytest_plugin.options import OPTIONS, read
 from bench.runs import checking, runner, store
 from bench.runs.checking import CRASHED
 from bench.runs.outcomes import TIME_LIMIT
+from bench.runs.result import Run
 from bench.runs.specs import RunSpec
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.kinds import Cut, Delay, FailedFsync, Kill, Pause, Shutdown, SlowDisk
@@ -166,13 +167,13 @@ def run_experiment(experiment: Experiment, item: pytest.Item, folder: Path) -> R
 
 
 @contextlib.contextmanager
-def _model_in_plugin(experiment: Experiment, config: pytest.Config, folder: Path) -> Iterator[list[runner.Run]]:
+def _model_in_plugin(experiment: Experiment, config: pytest.Config, folder: Path) -> Iterator[list[Run]]:
     """Make the plugin start the model in place of processes, and yield its runs in place of their reports."""
 
     def open_run(spec: RunSpec, *arguments: Any) -> contextlib.AbstractContextManager[runner.Session]:
         return runner.open_run(replace(spec, diagnose=experiment.noise.diagnose, announce=None), *arguments)
 
-    finished: list[runner.Run] = []
+    finished: list[Run] = []
     model = in_place_of_processes(partial(ModelBackend, experiment.design))
     with model, pytest.MonkeyPatch.context() as patch, warnings.catch_warnings(action="ignore"):
         patch.setitem(config.stash, OPTIONS, read(config)._replace(runs=folder))  # type: ignore[arg-type]

@@ -8,11 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from bench.cluster.recovery.checklist import CheckState, RecoveryCheck, recovery_checks
 from bench.core.case import Case, PlannedRound, Rounds, Settings
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
-from bench.runs.runner import Run, run_case
+from bench.runs.result import Run
+from bench.runs.runner import run_case
+from bench.verdicts.checklist import CheckState, RecoveryCheck, recovery_checks
 from tests.model import lists
 from tests.model.toy import modelled
 

@@ -16,7 +16,8 @@ from bench.report.brief import early_brief
 from bench.report.terminal import explain
 from bench.runs import checking
 from bench.runs.manifest import RunKind
-from bench.runs.runner import UNCONFIRMED, Run, open_run
+from bench.runs.result import Run
+from bench.runs.runner import UNCONFIRMED, open_run
 from bench.runs.specs import Requirements, spec_of
 from bench.systems.spec import SystemSpec
 from bench.workloads.key_value.requests import Freshness, Get

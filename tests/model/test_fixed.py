@@ -13,7 +13,8 @@ from bench.core.case import Case, Settings
 from bench.core.operations import Access, Invoke
 from bench.core.steps import AwaitDeadline, Heal, Inject, Send, StartClients, Step, Steps, Wait
 from bench.runs.reproduction import SKIP, ReplayOutcome, Reproduction, stored_violation, with_rate, without_rate
-from bench.runs.runner import Run, run_case
+from bench.runs.result import Run
+from bench.runs.runner import run_case
 from faults.kinds import Cut, FailedFsync, Kill
 from tests.model.backend import LATENCY_S, ModelBackend, in_place_of_processes
 from tests.model.experiment import write_config

@@ -7,10 +7,12 @@ import pytest
 
 from bench.api import Cluster, Verdict
 from bench.checkers.notes import how_to_exclude_replica
-from bench.cluster.recovery.checklist import EXCLUDED_REPLICA, NO_LOCAL_READS, RecoveryCheck
 from bench.report.terminal import explain
+from bench.runs.result import Run
 from bench.runs.runner import Run
 from bench.systems.config import reading as schema
+from bench.systems.config import schema
+from bench.verdicts.checklist import EXCLUDED_REPLICA, NO_LOCAL_READS, RecoveryCheck
 from faults.errors import UserError
 from tests.model.backend import in_place_of_processes
 from tests.model.copies import (

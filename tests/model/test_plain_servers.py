@@ -13,7 +13,7 @@ from bench.core.case import Plan
 from bench.core.status import NodeStatus
 from bench.core.timeline import RecoveryFinished
 from bench.report.terminal import explain
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from tests.model.backend import ModelBackend, in_place_of_processes
 from tests.model.system import TICK_S, Design, Shape
 from tests.runs import run_test

@@ -12,7 +12,7 @@ from bench.cluster.recovery.phase import RecoveryPhase
 from bench.core.operations import Access
 from bench.core.timeline import BareMajority, FileDamaged, Logged, Probed, RecoveryFinished, RecoveryOutcome, Started
 from bench.report.terminal import explain
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from bench.workloads import WORKLOADS
 from tests.model.toy import ToyBackend
 from tests.register import SHORT_TIMEOUTS, TERMS, Scenario, run_register, turn_off, turn_on

@@ -11,7 +11,8 @@ from bench.core.case import Case, Plan, PlannedRound, Rounds
 from bench.core.operations import Access, Outcome, Request, Response
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
-from bench.runs.runner import Run, run_case
+from bench.runs.result import Run
+from bench.runs.runner import run_case
 from bench.workloads.key_value.requests import Get, Put
 from tests.model.backend import in_place_of_processes
 from tests.model.toy import ToyBackend

@@ -21,7 +21,7 @@ from bench.core.timeline import (
 from bench.core.user_code.timeouts import TimeLimitError
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from bench.scenarios import test_basics
 from bench.workloads import WORKLOADS
 from tests.model.backend import TIMED_OUT, in_place_of_processes

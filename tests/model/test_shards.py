@@ -7,9 +7,9 @@ import pytest
 
 from bench.api import Cluster, Verdict, WaitTimeoutError
 from bench.cluster.backend.protocol import DeadlineClock
-from bench.cluster.backend.shards import SAMPLE, watched_keys
+from bench.cluster.backend.shards import SAMPLE
 from bench.core.status import NodeStatus
-from bench.core.timeline import Remark, select
+from bench.core.timeline import Remark, select, watched_keys
 from tests.model.backend import ModelBackend
 from tests.model.experiment import Experiment, FaultKind, Noise, RunExperiment, Step
 from tests.model.system import Bug, Design, Shape, Shard

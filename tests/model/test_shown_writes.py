@@ -8,7 +8,7 @@ import pytest
 from bench.api import Cluster, Verdict
 from bench.core.verdict import Anomaly
 from bench.report.terminal import explain
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from bench.workloads.key_value.requests import GetAll
 from tests.model.copies import GET_ALL, LEADER, run_on_copies
 

@@ -5,10 +5,10 @@ from collections.abc import Iterable
 
 import pytest
 
-from bench.cluster.recovery.checklist import CheckState
 from bench.core.operations import Outcome
 from bench.core.verdict import Anomaly, Verdict
 from bench.search.selection import FAULT_NAMES
+from bench.verdicts.checklist import CheckState
 from faults.kinds.links import TOXIC_ATTRIBUTES
 from faults.links import Mode
 from tests.docs import PAGES

@@ -14,7 +14,8 @@ from bench.checkers.traces.transitions import traces_follow_raft
 from bench.core.case import Case
 from bench.core.verdict import CheckResult, by_precedence, signature
 from bench.runs.checking import CRASHED
-from bench.runs.runner import Run, open_run
+from bench.runs.result import Run
+from bench.runs.runner import open_run
 from bench.runs.specs import RunSpec, Test, prepare_case
 from bench.search.pool import processes
 from faults.processes.lifeline import die_with_parent

@@ -93,7 +93,7 @@ SECTIONS = {
         "Access",
         "Recorded",
     ],
-    "Your own checks": ["Evidence", "CheckResult", "Verdict", "linearizable_as", "ILLEGAL"],
+    "Your own checks": ["Evidence", "CheckResult", "Verdict", "linearizable_as", "ILLEGAL", *_subclasses(api.Record)],
     "Errors": _subclasses(Exception),
 }
 

@@ -6,7 +6,7 @@ The run's verdict never comes from here, but from its stored evidence.
 import math
 import threading
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from bench.checkers.certainty import is_certain
 from bench.core.errors import FailFastError
@@ -29,28 +29,34 @@ STABLE_BEFORE_HEAL_S = 0.2
 """How long the faults must be unchanged before a check may delay a heal. An earlier delay could hide a race."""
 
 
-@dataclass(frozen=True)
 class FailFastPolicy:
-    """The checks that a `FailFastMonitor` runs, and its reaction to violations that no later event can refute."""
+    """The checks that a `FailFastMonitor` runs, and its reaction to certain violations. This base class has none."""
 
-    find: Callable[[Evidence, float], list[CheckResult]] = lambda *_: []
-    """Returns the violations, the worst first. It may assume that there was none before the given time."""
-    should_stop: Callable[[Sequence[CheckResult]], bool] = lambda _: False
-    announce: Callable[[Evidence, CheckResult], None] = lambda *_: None
-    """Called once per certain violation, from any thread, unless that violation stops the run."""
-    is_decisive: Callable[[CheckResult], bool] = lambda _: True
-    """Returns whether a certain violation makes the rest of the run unnecessary, apart from its final reads."""
-    keeps_faults: bool = False
+    keeps_faults = False
     """Whether to check before each heal and treat every violation as certain, so that the user can inspect it."""
+
+    def find(self, evidence: Evidence, since_s: float) -> list[CheckResult]:
+        """Return the violations, the worst first. It may assume that there was none before `since_s`."""
+        return []
+
+    def should_stop(self, certain: Sequence[CheckResult]) -> bool:
+        return False
+
+    def announce(self, evidence: Evidence, found: CheckResult) -> None:
+        """Report a certain violation that does not stop the run. Called once for each, from any thread."""
+
+    def is_decisive(self, found: CheckResult) -> bool:
+        """Return whether a certain violation makes the rest of the run unnecessary, apart from its final reads."""
+        return True
 
 
 class FailFastMonitor:
-    """A monitor that looks for violations while a test runs, so that it can fail early. Inactive until `watch`."""
+    """A monitor that looks for violations while a test runs, so that it can fail early. It needs a `policy`."""
 
     def __init__(self, timeline: Timeline, evidence: Callable[[], Evidence]) -> None:
         self._timeline = timeline
         self._evidence = evidence
-        self._policy = FailFastPolicy()
+        self.policy = FailFastPolicy()
         self._test_thread = threading.get_ident()
         self._lock = locks.Lock()
         self._clean_until_s = 0.0
@@ -64,19 +70,16 @@ class FailFastMonitor:
         self.certain: list[CheckResult] = []
         """The violations that no later event can refute."""
 
-    def watch(self, policy: FailFastPolicy) -> None:
-        self._policy = policy
-
     def stop(self) -> None:
         """Wait for a running check to finish, and disable further checks."""
         with self._lock:
-            self._policy = FailFastPolicy()
+            self.policy = FailFastPolicy()
             self._stop_reason = None
 
     @property
     def has_failed(self) -> bool:
         """Whether the last check found an irrefutable violation that makes the rest of the run unnecessary."""
-        return any(map(self._policy.is_decisive, self.certain))
+        return any(map(self.policy.is_decisive, self.certain))
 
     def raise_if_stopping(self) -> None:
         """In the test's thread, raise FailFastError once if a check has found a violation that stops the run."""
@@ -86,7 +89,7 @@ class FailFastMonitor:
             raise FailFastError(violation)
 
     def check_before_heal(self) -> None:
-        if not self._policy.keeps_faults:
+        if not self.policy.keeps_faults:
             return
         changes_s = (record.at_s for record in reversed(self._timeline) if isinstance(record, FaultBegan | FaultEnded))
         if self._timeline.clock() >= next(changes_s, -math.inf) + STABLE_BEFORE_HEAL_S:
@@ -107,7 +110,7 @@ class FailFastMonitor:
         self.raise_if_stopping()
 
     def _check(self, pending: Sequence[Record]) -> None:
-        policy = self._policy
+        policy = self.policy
         since_s = self._timeline.clock()
         cpu_s = time.thread_time()
         open_round = self.open_round
@@ -137,7 +140,7 @@ class FailFastMonitor:
         for result in self.certain:
             if not any(_repeats(result, earlier) for earlier in self._announced):
                 self._announced.append(result)
-                self._policy.announce(evidence, result)
+                self.policy.announce(evidence, result)
 
 
 def _repeats(result: CheckResult, earlier: CheckResult) -> bool:

@@ -14,8 +14,7 @@ from bench.core.analysis.periods import disturbances
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Access
 from bench.core.status import leader_among
-from bench.core.timeline import Record, Remark, ShardsFound, Status, select
-from bench.core.workload import Workload
+from bench.core.timeline import Remark, ShardsFound, Status, select, watched_keys
 
 SAMPLE = tuple(f"probe-{number}" for number in range(64))
 """Enough keys to cover nine equal shards with a probability of 99.5%."""
@@ -45,16 +44,6 @@ def watch_shard(backend: Backend, key: str) -> None:
     """Watch the shard of `key` from now on: it must have a leader, gets probes, and must serve in a recovery phase."""
     if key not in watched_keys(backend.timeline):
         backend.timeline.record(ShardsFound(backend.now_s, (key,)))
-
-
-def watched_keys(timeline: Iterable[Record]) -> list[str]:
-    """Return one key of each watched shard. The result is empty without shards."""
-    return [key for found in select(timeline, ShardsFound) for key in found.keys]
-
-
-def shard_keys(timeline: Iterable[Record], workload: Workload) -> list[str]:
-    """Return one key of each watched shard, or [] if the workload cannot write a chosen key."""
-    return [key for key in watched_keys(timeline) if workload.write and key in workload.write(key, "").objects]
 
 
 def shard_leaders(backend: Backend) -> dict[str, str | None]:

@@ -17,20 +17,7 @@ from bench.cluster.backend.shards import (
     claimants,
     find_leaderless_shard,
     leaderless_shards,
-    shard_keys,
     watch_shard,
-)
-from bench.cluster.recovery.checklist import (
-    AGREEMENT_S,
-    CLUSTER,
-    RESTART_OF_ALL,
-    VIEW_CHECKS,
-    ChecklistRow,
-    CheckState,
-    RecoveryCheck,
-    RecoveryChecklist,
-    agreement_s,
-    summarize,
 )
 from bench.cluster.recovery.convergence import (
     Convergence,
@@ -46,7 +33,19 @@ from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Join, Operation, Request
 from bench.core.status import UNKNOWN_ROLE, divergence, lagging, leader_among
 from bench.core.timeline import BareMajority, FaultBegan, RecoveryBegan, RecoveryFailure, StartSuppressed, select
-from bench.core.workload import NextRead, OpGenerator, Rate, Workload, until_done
+from bench.core.workload import NextRead, OpGenerator, Rate, Workload, shard_keys, until_done
+from bench.verdicts.checklist import (
+    AGREEMENT_S,
+    CLUSTER,
+    RESTART_OF_ALL,
+    VIEW_CHECKS,
+    ChecklistRow,
+    CheckState,
+    RecoveryCheck,
+    RecoveryChecklist,
+    agreement_s,
+    summarize,
+)
 from faults.nodes import NodeState
 from faults.phrases import listed
 

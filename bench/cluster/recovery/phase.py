@@ -14,8 +14,8 @@ from bench.checkers.notes import has_expected_log_line
 from bench.cluster.backend.injector import Injector
 from bench.cluster.backend.protocol import Backend
 from bench.cluster.recovery.attempt import POLL_S, RecoveryAttempt, RecoveryError, new_recovery
-from bench.cluster.recovery.checklist import RESTART_OF_ALL
 from bench.cluster.recovery.probes import new_writer, probe_targets
+from bench.core.checker import Final
 from bench.core.errors import FailFastError
 from bench.core.timeline import (
     ApplicationStarted,
@@ -32,8 +32,9 @@ from bench.core.timeline import (
     select,
 )
 from bench.core.user_code.timeouts import TimeLimitError
-from bench.core.verdict import Verdict
+from bench.core.verdict import Verdict, combined
 from bench.core.workload import Rate, Workload
+from bench.verdicts.checklist import RESTART_OF_ALL
 from bench.workloads import default_workload
 from faults.kinds import DamagedFile, Kill, LinkFault
 from faults.phrases import listed
@@ -180,8 +181,9 @@ class RecoveryPhase:
 
         Always false for a workload with single-key reads, which complete whatever value they return.
         """
-        checks = () if self._workload.read else self._workload.final_checks
-        return any(check(self._backend.evidence()).verdict is Verdict.INVALID for check in checks)
+        checkers = () if self._workload.read else self._workload.checkers
+        final = (checker for checker in checkers if checker.final is not Final.ALL)
+        return any(combined(checker.results(self._backend.evidence())) is Verdict.INVALID for checker in final)
 
     def _diagnose(self) -> RecoveryOutcome:
         """Wait longer or restart nodes, so that the cluster may recover. Return which step helped, if any."""

@@ -11,12 +11,11 @@ from collections.abc import Callable, Collection, Iterable
 
 from bench.checkers.majorities import unreachable_peers
 from bench.cluster.backend.protocol import Backend, ClientGroup
-from bench.cluster.backend.shards import shard_keys
 from bench.core.analysis.periods import fault_periods
 from bench.core.operations import Access, Operation
 from bench.core.status import NodeStatus, elected_leader, leader_among
 from bench.core.timeline import Probed, Status, select
-from bench.core.workload import OpGenerator, Rate, Workload
+from bench.core.workload import OpGenerator, Rate, Workload, shard_keys
 
 PROBES_PER_DEADLINE = 5
 """The number of probes per liveness deadline. Most waits end before the first one, and so write nothing."""

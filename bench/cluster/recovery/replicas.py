@@ -15,11 +15,11 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 
 from bench.checkers.liveness import settling_s
 from bench.cluster.backend.protocol import Backend
-from bench.cluster.recovery.checklist import ALREADY_INVALID, RecoveryChecklist
 from bench.core.operations import Access, Operation, Request
 from bench.core.text import phrases
 from bench.core.timeline import Converged, ReplicasCompared
 from bench.core.verdict import Verdict
+from bench.verdicts.checklist import ALREADY_INVALID, RecoveryChecklist
 from bench.workloads.key_value.durability import acknowledged_writes_survive, batch_reads, have_same_state
 from bench.workloads.key_value.requests import Freshness, Get, GetAll, split_by_key
 from bench.workloads.key_value.unrecorded import without_shared_keys, without_uncheckable_reads

@@ -14,12 +14,11 @@ from typing import NamedTuple
 from bench.checkers.liveness import IDLE_SHARE, PROOF_DEADLINES
 from bench.checkers.service import ACCESSES, service_periods
 from bench.cluster.backend.protocol import Backend, ClientGroup
-from bench.cluster.backend.shards import shard_keys
 from bench.cluster.recovery.probes import PROBES_PER_DEADLINE, is_cut_off, probe_targets, single_write
 from bench.core.analysis.periods import fault_periods
 from bench.core.operations import Access, Operation
 from bench.core.timeline import Probed, Record, RecoveryBegan, RecoveryFinished, ScenarioEnded, ShardsFound
-from bench.core.workload import OpGenerator, Rate, Workload, until_done
+from bench.core.workload import OpGenerator, Rate, Workload, shard_keys, until_done
 from faults.kinds import Pause, Stop
 from faults.links import CLIENT, Link
 

@@ -1,4 +1,4 @@
-"""The `Cluster` that rounds get."""
+"""The `Cluster` that rounds get, and its waits."""
 
 import itertools
 import statistics
@@ -9,6 +9,7 @@ from typing import TypeVar
 from bench.cluster.client import Client
 from bench.cluster.cluster import Cluster
 from bench.cluster.round_engine.load import BackgroundClients
+from bench.cluster.waits import Waits
 from bench.core.analysis.backoff import backoff_end_s
 from bench.core.analysis.periods import after_awake
 from bench.core.errors import WaitTimeoutError
@@ -28,31 +29,80 @@ IDLE_WAIT_S = 30.0
 """A long wait is idle if connections may stay silent for this much longer, so that no deadline runs yet."""
 
 
-@converts_method_arguments
-class RoundCluster(Cluster):
-    """The `Cluster` that a round receives, with `clients` as its background workload.
+class RoundWaits(Waits):
+    """The waits of a round. Each poll calls `on_poll` with the seconds waited so far.
 
     By default, a wait lasts long enough to prove an outage. It ends early if a node logs a line that the system config
     lists as an expected outage. During an idle wait the fast readers stop, because they send most of the requests.
     """
 
-    def __init__(self, cluster: Cluster, clients: BackgroundClients) -> None:
+    def __init__(self, cluster: Cluster, clients: BackgroundClients, on_poll: Callable[[float], None]) -> None:
         settings = cluster.plan.settings
         proof_s = 1.2 * settings.deadline_s + settings.client_timeout_s  # A margin, and one more request.
         timeout_s = proof_s / settings.wait_factor  # Each wait multiplies it again.
         super().__init__(cluster.backend, cluster.injector, timeout_s)
-        self.load_clients = clients
-        expected = self.backend.expected
-        self._outage_logs = {entry.log for entry in expected if entry.outage == "any" and not entry.fault}
-        self.absent_node = ""
-        """The node that an open `absence` block keeps unavailable, or ""."""
-        self._absence_fault = ExitStack()
-        self._longest_wait_s = 0.0
+        self._clients = clients
+        self._on_poll = on_poll
+        self._outage_logs = {entry.log for entry in self.backend.expected if entry.outage == "any" and not entry.fault}
         self.on_long_wait: Callable[[], None] | None = None
         """Called after every `LONG_WAIT_S` of a `wait_until`."""
         self.is_idle = False
         """Whether the current wait is idle (`IDLE_WAIT_S`)."""
-        self.failovers_s = [2 * settings.node.heartbeat_timeout_s * settings.wait_factor]
+
+    def with_allowances(
+        self, condition: Callable[[], T | None], what: str, timeout_s: float, key: str = "", spent_s: float = 0.0
+    ) -> T:
+        first_record = len(self.backend.timeline)
+        since_s = self.backend.now_s
+        long_at_s = since_s + LONG_WAIT_S
+
+        def poll() -> T | None:
+            nonlocal long_at_s
+            if self.backend.now_s >= long_at_s:
+                if not self.is_idle and backoff_end_s(self.backend.timeline) > self.backend.now_s + IDLE_WAIT_S:
+                    stack.enter_context(self._idling())
+                if self.on_long_wait:
+                    self.on_long_wait()
+                long_at_s = self.backend.now_s + LONG_WAIT_S
+            self._on_poll(self.backend.now_s - since_s)
+            result = condition()
+            if not result and self._outage_logs and self._has_logged_outage(first_record):
+                raise WaitTimeoutError(f"gave up at an expected outage, waiting until: {what}")
+            return result
+
+        with ExitStack() as stack:
+            return super().with_allowances(poll, what, timeout_s, key, spent_s)
+
+    @contextmanager
+    def _idling(self) -> Iterator[None]:
+        # The writers continue, because a node may notice a silent connection only once its send buffer is full.
+        with self._clients.mixed(fast_readers=False):
+            self.is_idle = True
+            try:
+                yield
+            finally:
+                self.is_idle = False
+
+    def _has_logged_outage(self, first_record: int) -> bool:
+        timeline = self.backend.timeline
+        lines = select(timeline[first_record:], Logged)
+        overdue = (line for line in lines if after_awake(timeline, line.at_s, LOGGED_OUTAGE_S) < self.backend.now_s)
+        return any(self._outage_logs.intersection(line.matches) for line in overdue)
+
+
+@converts_method_arguments
+class RoundCluster(Cluster):
+    """The `Cluster` that a round receives, with `clients` as its background workload."""
+
+    def __init__(self, cluster: Cluster, clients: BackgroundClients) -> None:
+        super().__init__(cluster.backend, cluster.injector)
+        self.waits: RoundWaits = RoundWaits(self, clients, lambda waited: self._end_absence_if_needed(waited_s=waited))
+        self.load_clients = clients
+        self.absent_node = ""
+        """The node that an open `absence` block keeps unavailable, or ""."""
+        self._absence_fault = ExitStack()
+        self._longest_wait_s = 0.0
+        self.failovers_s = [2 * self.plan.settings.node.heartbeat_timeout_s * self.plan.settings.wait_factor]
         """An estimate of the failover time from the settings, followed by the measurements of all rounds so far."""
 
     @property
@@ -62,45 +112,6 @@ class RoundCluster(Cluster):
     def recover(self) -> None:
         super().recover()
         self.load_clients.restart()
-
-    def _wait_until(
-        self, condition: Callable[[], T | None], what: str, timeout_s: float, key: str = "", spent_s: float = 0.0
-    ) -> T:
-        first_record = len(self.timeline)
-        since_s = self.now_s
-        long_at_s = since_s + LONG_WAIT_S
-
-        def poll() -> T | None:
-            nonlocal long_at_s
-            if self.now_s >= long_at_s:
-                if not self.is_idle and backoff_end_s(self.timeline) > self.now_s + IDLE_WAIT_S:
-                    stack.enter_context(self._idling())
-                if self.on_long_wait:
-                    self.on_long_wait()
-                long_at_s = self.now_s + LONG_WAIT_S
-            self._end_absence_if_needed(waited_s=self.now_s - since_s)
-            result = condition()
-            if not result and self._outage_logs and self._has_logged_outage(first_record):
-                raise WaitTimeoutError(f"gave up at an expected outage, waiting until: {what}")
-            return result
-
-        with ExitStack() as stack:
-            return super()._wait_until(poll, what, timeout_s, key, spent_s)
-
-    @contextmanager
-    def _idling(self) -> Iterator[None]:
-        # The writers continue, because a node may notice a silent connection only once its send buffer is full.
-        with self.load_clients.mixed(fast_readers=False):
-            self.is_idle = True
-            try:
-                yield
-            finally:
-                self.is_idle = False
-
-    def _has_logged_outage(self, first_record: int) -> bool:
-        lines = select(self.timeline[first_record:], Logged)
-        overdue = (line for line in lines if after_awake(self.timeline, line.at_s, LOGGED_OUTAGE_S) < self.now_s)
-        return any(self._outage_logs.intersection(line.matches) for line in overdue)
 
     def end_faults(self) -> None:
         """Heal all faults without waiting. A node with a damaged file stays down."""

@@ -17,7 +17,6 @@ from bench import option_name
 from bench.checkers.liveness import recovery_deadline_s
 from bench.cluster.cluster import Cluster
 from bench.cluster.other_workloads import recover_all_workloads
-from bench.cluster.recovery.checklist import RESTART_OF_ALL
 from bench.cluster.recovery.convergence import differing_views
 from bench.cluster.recovery.phase import RecoveryPhase
 from bench.cluster.round_engine.cluster import RoundCluster
@@ -39,6 +38,7 @@ from bench.core.timeline import DumpReason, HalfClosed, RoundEnded, RoundsPlanne
 from bench.core.user_code.tracebacks import without_pytest
 from bench.core.verdict import Verdict
 from bench.core.workload import Workload
+from bench.verdicts.checklist import RESTART_OF_ALL
 from faults.disk.file_syscalls import FileSyscall
 from faults.errors import UserError
 from faults.kinds import Kill

@@ -17,7 +17,7 @@ from bench.report.console import print_lines, write_report
 from bench.report.run_view import view_of
 from bench.runs import store
 from bench.runs.folders import runs_folder
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from bench.search.case_options import CaseOptions
 from bench.search.case_runner import CaseRunner
 from bench.systems.spec import DEFAULT_SYSTEM

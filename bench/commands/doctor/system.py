@@ -17,12 +17,12 @@ from bench.report import terminal
 from bench.report.console import console, print_lines, write_report
 from bench.report.progress import showing
 from bench.runs import store
-from bench.runs.checking import DATA_NOT_CHECKED
 from bench.runs.folders import runs_folder
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from bench.search.changes import config_changes, measured_failovers_s, settings_changes, snapshots_seen
 from bench.search.settings_probe import probe_settings
 from bench.systems.spec import SHIPPED, SystemSpec
+from bench.verdicts.revision import DATA_NOT_CHECKED
 from faults.errors import printable
 
 MARKS = {"ok": "[green]ok[/]      ", "skipped": "[dim]skipped[/] ", "failed": "[bold red]FAILED[/]  "}

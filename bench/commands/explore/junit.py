@@ -13,7 +13,7 @@ from bench import PROGRAM
 from bench.core.text.phrases import xml_safe
 from bench.core.verdict import Verdict
 from bench.report import terminal
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from bench.runs.store import write_atomically
 
 JUNIT_SUITE = "explore"

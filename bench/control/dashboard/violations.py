@@ -66,7 +66,7 @@ class RunningChecks:
 
 def _first_failure(folder: Path, system: str) -> CheckResult | None:
     workload = default_workload(SystemSpec.parse(system).definition)
-    results = recheck(store.read(folder), workload.all_checks)
+    results = recheck(store.read(folder), workload.checks)
     # With --keep, the test's outcome is an ERROR only because its run has not ended yet.
     errors = (result for result in results.offline if result.verdict is Verdict.ERROR)
     return first_violation(results.all) or next(errors, None)

@@ -13,6 +13,7 @@ import msgspec
 
 from bench.checkers.linearizability.calls import violation
 from bench.checkers.liveness import healed_s
+from bench.core.checker import Checker, Final, Reads, Scope
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
 from bench.core.verdict import Anomaly, Check, CheckResult, Verdict
@@ -240,8 +241,10 @@ TRANSACTIONS = Workload(
     needs=("transact",),
     unread=_unread,
     write=_write,
-    checks=(transactions_are_isolated,),
-    final_checks=(committed_appends_survive,),
+    checkers=(
+        Checker(committed_appends_survive, Reads.VALUES, Scope.RUN, Final.VIOLATIONS),
+        Checker(transactions_are_isolated, Reads.VALUES, Scope.RUN, Final.ALL),
+    ),
     despite_other_clients=_despite_other_clients,
     request_types=(Transact, FinalRead),
 )

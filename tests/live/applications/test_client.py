@@ -13,7 +13,7 @@ import requests
 from bench.api import CLIENT, Cluster, Link, Mode, Settings, Verdict, cuts
 from bench.backends.live.backend import LiveCluster
 from bench.report.terminal import explain
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from faults.errors import UserError
 from faults.links import Address
 from tests.runs import run_test

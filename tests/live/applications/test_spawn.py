@@ -17,7 +17,7 @@ from bench.report.brief import brief
 from bench.report.run_view import view_of
 from bench.report.terminal import explain
 from bench.runs import store
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from faults.errors import UserError
 from tests.runs import run_test
 

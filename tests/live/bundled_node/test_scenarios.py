@@ -16,7 +16,7 @@ from bench.core.capabilities import CAPABILITIES
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs.checking import recheck
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from bench.scenarios import test_basics, test_extended
 from bench.scenarios.rounds import ROUNDS
 from tests.marks import long_except

@@ -16,7 +16,8 @@ from bench.core.case import Case, PlannedRound, Rounds
 from bench.report.log_excerpts import read_log
 from bench.runs import case_file, store
 from bench.runs.manifest import ROOT, RunKind
-from bench.runs.runner import Run, run_case
+from bench.runs.result import Run
+from bench.runs.runner import run_case
 from bench.scenarios.known_bugs import BUGS
 from bench.systems.config import reading
 from tests.exports import all_text

@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.cluster.cluster import Cluster
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from tests.live.clusters import TOYS
 from tests.runs import run_test
 

@@ -16,7 +16,7 @@ from bench.backends.live.waiting import wait_until
 from bench.cluster.cluster import Cluster
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from bench.workloads.key_value.requests import Put
 from faults.disk.data_loss import DiskModel
 from faults.kinds import (

@@ -11,7 +11,8 @@ from bench.core.case import Case, LoadSize, PlannedRound, Rounds, Settings
 from bench.core.timeline import Killed, Triggered, select
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
-from bench.runs.runner import Run, run_case
+from bench.runs.result import Run
+from bench.runs.runner import run_case
 from faults.kinds import Kill, Pause, Trigger
 from tests.live.disks.store import describe_store, run_store, write
 from tests.runs import causes_of

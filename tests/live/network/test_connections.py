@@ -14,7 +14,7 @@ from bench.core.errors import WaitTimeoutError
 from bench.core.evidence import Evidence
 from bench.core.timeline import HalfClosed, select
 from bench.report.terminal import explain
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from faults.errors import UserError
 from faults.processes import syscall_probe
 from tests.live.clusters import TOYS, time_out_when, unopened

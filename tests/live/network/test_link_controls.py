@@ -12,7 +12,7 @@ from bench.cluster.cluster import Cluster
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs import case_file
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from bench.scenarios import known_bugs
 from faults.kinds import Bandwidth, Cut, Delay, MessageFaults
 from faults.links import Link, Mode

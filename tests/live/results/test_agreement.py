@@ -6,7 +6,7 @@ import pytest
 
 from bench.api import Verdict
 from bench.report.terminal import explain
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from tests import register
 from tests.members import isolate_n3, run_members
 from tests.model.system import Bug

@@ -16,7 +16,7 @@ from bench.core.analysis.periods import fault_periods
 from bench.core.timeline import Signalled, Started
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from tests.live.databases import require
 from tests.live.disks.store import run_store, write
 from tests.runs import run_test

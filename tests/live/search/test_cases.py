@@ -17,7 +17,8 @@ from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs import case_file
 from bench.runs.checking import recheck
-from bench.runs.runner import Run, run_case
+from bench.runs.result import Run
+from bench.runs.runner import run_case
 from bench.runs.store import read
 from faults.kinds import Cut, Delay, Fault, FullDisk, Kill, MessageFaults, Pause
 from tests.marks import long_except

@@ -7,7 +7,8 @@ import pytest
 from bench.core.case import Case, NodeSettings, Rounds, Settings
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
-from bench.runs.runner import Run, run_case
+from bench.runs.result import Run
+from bench.runs.runner import run_case
 from tests.live.clusters import TOYS
 from tests.live.search.connection_controls import CONTROLS, Control
 from tests.live.toys.quorum import BUGS

@@ -9,7 +9,8 @@ from bench.core.case import Case, NodeSettings, PlannedRound, Rounds, Settings
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
-from bench.runs.runner import Run, run_case
+from bench.runs.result import Run
+from bench.runs.runner import run_case
 from bench.scenarios.rounds import ROUNDS
 from bench.search.context import SearchContext
 from faults.processes import wall_clock

@@ -12,7 +12,8 @@ from bench.core.operations import Perform
 from bench.core.timeline import Evicted, select
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
-from bench.runs.runner import Run, run_case
+from bench.runs.result import Run
+from bench.runs.runner import run_case
 from bench.scenarios.rounds import ROUNDS
 from bench.search.cases import SearchSpace
 from bench.systems.spec import SystemSpec

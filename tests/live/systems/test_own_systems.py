@@ -27,7 +27,8 @@ from bench.core.verdict import Verdict, Visibility, first_violation
 from bench.report.run_view import view_of
 from bench.report.terminal import explain
 from bench.runs import case_file, store
-from bench.runs.runner import Run, run_case
+from bench.runs.result import Run
+from bench.runs.runner import run_case
 from bench.scenarios import test_basics, test_extended
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError

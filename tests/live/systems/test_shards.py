@@ -16,7 +16,7 @@ from bench.control.commands import Commands
 from bench.core.timeline import Bypassed, Status, select
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from bench.scenarios import test_basics
 from tests.runs import run_test
 

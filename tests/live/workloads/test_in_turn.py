@@ -9,7 +9,7 @@ from bench.api import Cluster
 from bench.core.operations import Access
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from bench.workloads.key_value.requests import Put
 from bench.workloads.log import Append
 from bench.workloads.queue import Enqueue

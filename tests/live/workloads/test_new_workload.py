@@ -18,6 +18,7 @@ from tests.live.client_only import describe
 WORKLOAD = """
 from bench.checkers.linearizability.calls import as_calls, check_calls
 from bench.checkers.linearizability.models import counter
+from bench.core.checker import Checker, Final, Reads, Scope
 from bench.core.operations import Access, Invoke
 from bench.core.workload import Workload, each_served
 
@@ -35,7 +36,7 @@ TALLY = Workload(
     name="tally",
     generator=generator,
     unread=each_served(lambda history: [READ]),
-    checks=(tally_is_linearizable,),
+    checkers=(Checker(tally_is_linearizable, Reads.VALUES, Scope.RUN, Final.ALL),),
     needs=("add", "read"),
 )
 """

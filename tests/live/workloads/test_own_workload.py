@@ -11,7 +11,7 @@ from bench.api import ILLEGAL, linearizable_as
 from bench.cluster.cluster import Cluster
 from bench.core.operations import Outcome
 from bench.core.verdict import Verdict
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from bench.scenarios.rounds import ROUNDS
 from bench.search.cases import SearchSpace
 from bench.systems.spec import SystemSpec

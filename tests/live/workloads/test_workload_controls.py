@@ -11,7 +11,7 @@ from bench.api import Cluster
 from bench.core.verdict import Verdict
 from bench.core.workload import Rate
 from bench.report.terminal import explain
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from bench.workloads.log import Append
 from bench.workloads.queue import Enqueue, Take
 from tests.live.client_only import describe

@@ -3,14 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import cast
 
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Request, Response, WriteAttempt
 from bench.core.timeline import Record
-from bench.core.verdict import CheckResult, first_violation
-from bench.workloads.key_value import CLIENTS
+from bench.core.verdict import Check, CheckResult, first_violation
+from bench.core.workload import Workload
+from bench.workloads.key_value import KEY_VALUE
 from bench.workloads.key_value.requests import Freshness, Get, GetAll
 
+
+def checks_of(workload: Workload) -> tuple[Check, ...]:
+    """Return the checks of a built-in workload, each of which has one result."""
+    return cast(tuple[Check, ...], workload.checks)
+
+
+CLIENTS = checks_of(KEY_VALUE[0])
 LOST = Response(Outcome.UNKNOWN, "ReadTimeout")
 MISMATCH = Response(Outcome.FAILED, "cas mismatch")
 

@@ -14,7 +14,8 @@ from click.testing import CliRunner, Result
 from bench.commands.main import cli
 from bench.core.case import Case
 from bench.core.verdict import CheckResult
-from bench.runs.runner import Run, run_case
+from bench.runs.result import Run
+from bench.runs.runner import run_case
 from bench.search.case_runner import CaseRunner
 from bench.search.pool import WorkerPool
 

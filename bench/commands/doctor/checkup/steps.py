@@ -9,11 +9,11 @@ from typing import NamedTuple
 from bench.backends.live.backend import LiveCluster
 from bench.backends.live.log import LAST_LINES
 from bench.backends.live.startup import await_formed
-from bench.cluster.recovery.checklist import function_rows, summarize
 from bench.cluster.recovery.phase import RecoveryPhase
 from bench.commands.doctor.checkup.keys import KeyProbe
 from bench.commands.doctor.checkup.results import StepError, StepResult
 from bench.core.case import Case
+from bench.core.checker import AnyCheck
 from bench.core.coverage import Coverage
 from bench.core.errors import DidNotStartError, UnsupportedError, WaitTimeoutError
 from bench.core.operations import Access
@@ -24,13 +24,14 @@ from bench.core.timeline import Record, Remark, UntrackedSyscall, select
 from bench.core.verdict import CheckResult, Verdict, by_precedence, distinct_violations, first_violation, signature
 from bench.report.terminal import advice_of
 from bench.runs import checking, store
-from bench.runs.check_table import AnyCheck
 from bench.runs.manifest import RunKind
 from bench.runs.reproduction import find_in, retry, stored_violation, with_rate
-from bench.runs.runner import Run, open_run, run_case
+from bench.runs.result import Run
+from bench.runs.runner import open_run, run_case
 from bench.runs.specs import Requirements, spec_of
 from bench.systems.config.system import ConfiguredSystem, Stage
 from bench.systems.spec import SystemSpec
+from bench.verdicts.checklist import function_rows, summarize
 from bench.workloads import default_workload, supported_workloads
 from bench.workloads.key_value.requests import Get, GetAll
 from faults.errors import UserError

@@ -9,24 +9,25 @@ import pytest
 from bench.checkers.crashes import no_node_crashes
 from bench.checkers.linearizability.checker import check_linearizable
 from bench.checkers.statuses import statuses_are_consistent
+from bench.core.checker import Final, Reads
 from bench.core.evidence import Evidence
 from bench.core.operations import Join, Leave, Operation, Outcome, Request, Response
 from bench.core.timeline import Exited, Record, Started, Status
-from bench.core.verdict import Verdict, combined
-from bench.runs.check_table import TRACE_CHECKS
+from bench.core.verdict import CheckResult, Verdict, combined
 from bench.runs.checking import check_all
 from bench.systems.bundled.konsul import KonsulDefinition
 from bench.systems.config.schema import GUARANTEES
 from bench.systems.spec import SystemSpec
+from bench.verdicts.table import BUILT_IN
 from bench.workloads import WORKLOADS
-from bench.workloads.key_value import CLIENTS, KEY_VALUE
+from bench.workloads.key_value import KEY_VALUE
 from bench.workloads.key_value.linearizability import calls_of, kv, linearizable
 from bench.workloads.key_value.requests import NO_KEY, Delete, DeleteAll, Freshness, Get, Item, Put
 from bench.workloads.key_value.sessions import reads_never_go_back
 from faults.errors import UserError
 from tests.docs import PAGES
 from tests.unit.bench.checkers.lax_stores import Keys, Lists, Log, Queue
-from tests.unit.bench.operations import LOST, done, fresh, operation, read
+from tests.unit.bench.operations import CLIENTS, LOST, done, fresh, operation, read
 
 CLIENT_COUNT = 3
 STEPS = 600
@@ -82,12 +83,17 @@ def test_a_store_of_keys_may_use_every_freedom(workload: str) -> None:
     assert {result.verdict for result in results} == {Verdict.VALID, Verdict.SKIPPED}, results
 
 
+def results_without_final_reads(workload: str, evidence: Evidence) -> list[CheckResult]:
+    checkers = (checker for checker in WORKLOADS[workload].checkers if checker.final is Final.ALL)
+    return [result for checker in checkers for result in checker.results(evidence)]
+
+
 @pytest.mark.parametrize(
     ("workload", "store"), [("eventual", Keys), ("log", Log), ("queue", Queue), ("transactions", Lists)]
 )
 def test_a_store_of_another_workload_may_use_its_freedoms(workload: str, store: type) -> None:
     evidence = claiming(run_once(workload, store(Random(0))), isolation="serializable")
-    results = [check(evidence) for check in WORKLOADS[workload].checks]
+    results = results_without_final_reads(workload, evidence)
     assert {result.verdict for result in results} - {Verdict.SKIPPED} == {Verdict.VALID}, results
 
 
@@ -104,7 +110,7 @@ def test_the_same_store_is_invalid_if_it_claims_more(
     workload: str, store: type, claim: dict[str, str], broken: str
 ) -> None:
     evidence = claiming(run_once(workload, store(Random(0))), **claim)
-    results = [check(evidence) for check in WORKLOADS[workload].checks]
+    results = results_without_final_reads(workload, evidence)
     assert [result.check for result in results if result.verdict is Verdict.INVALID] == [broken]
 
 
@@ -183,7 +189,5 @@ def test_a_config_claims_only_what_it_states(tmp_path: Path) -> None:
 
 
 def test_the_contract_names_every_claim_and_every_check_of_workloads_and_traces() -> None:
-    of_workloads = [check.__name__ for workload in WORKLOADS.values() for check in workload.all_checks]
-    of_traces = [check.__name__ for check in TRACE_CHECKS]
-    names = [*GUARANTEES, *of_workloads, *of_traces]
+    names = [*GUARANTEES, *(name for name in BUILT_IN if BUILT_IN[name].reads in (Reads.VALUES, Reads.TRACES))]
     assert [name for name in names if f"`{name}" not in PAGES["docs/reference/contract.md"]] == []

@@ -13,11 +13,10 @@ from bench.core.verdict import CheckResult, Verdict, by_precedence
 from bench.core.workload import Rate
 from bench.runs.checking import check_all
 from bench.workloads.eventual import EVENTUAL
-from bench.workloads.key_value import CLIENTS
 from bench.workloads.key_value.requests import Cas, Delete, Freshness, Get, GetAll, Put
 from bench.workloads.log import LOG_WORKLOAD, Append, Read
 from tests.plans import plan
-from tests.unit.bench.operations import as_evidence
+from tests.unit.bench.operations import CLIENTS, as_evidence
 from tests.unit.bench.workloads.key_value.histories import MISMATCH, at, done, linearizable_read, stale_read
 
 OLD = done(10, Put("k", "old"), 4)

@@ -3,7 +3,6 @@
 import pytest
 
 from bench.checkers.views import views_converge
-from bench.cluster.recovery.checklist import recovery_checks_pass
 from bench.core.analysis.membership import Membership
 from bench.core.analysis.views import disagreement_starts, disagreements, summary
 from bench.core.evidence import Evidence
@@ -19,6 +18,7 @@ from bench.core.timeline import (
     ViewsPolled,
 )
 from bench.core.verdict import CheckResult, Verdict
+from bench.verdicts.checklist import recovery_checks_pass
 from faults.kinds import Cut, Pause
 from tests.unit.bench.records import NODES, active, in_order, links
 

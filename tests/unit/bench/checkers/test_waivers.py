@@ -30,11 +30,12 @@ from bench.core.timeline import (
     Status,
 )
 from bench.core.verdict import CheckResult, combined, count_waivers
-from bench.runs.checking import check_all, run_unguarded
-from bench.workloads.key_value import CLIENTS
+from bench.runs.checking import run_unguarded
+from bench.verdicts.revision import revised_results
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.kinds import DamagedFile, DiskLoss, FailedFsync, FullDisk, Pause
 from tests.unit.bench.checkers.expectations import entries, scanned
+from tests.unit.bench.operations import CLIENTS
 from tests.unit.bench.records import NODES, Reimage, active, in_order
 
 REFERENCE = Path(__file__).parents[4] / "docs/reference/results.md"
@@ -196,7 +197,7 @@ NEAR_MISSES = {
 
 
 def check(evidence: Evidence) -> tuple[CheckResult, ...]:
-    return check_all([no_node_crashes, service_recovers, *CLIENTS], evidence, run_unguarded)
+    return revised_results([no_node_crashes, service_recovers, *CLIENTS], evidence, run_unguarded)
 
 
 def waiver_of(line: str) -> str:

@@ -396,7 +396,7 @@ def test_a_role_is_a_plain_string() -> None:
 @pytest.mark.parametrize(("timeout_s", "is_late"), [(1, True), (5, False)])
 def test_a_response_after_a_stated_limit_is_a_timeout(timeout_s: float, is_late: bool) -> None:
     with SimulatedCluster(plan(1)) as cluster, ExitStack() as expectations:
-        cluster.stated_timeout_scale = 1
+        cluster.waits.stated_timeout_scale = 1
         cluster.put("price", "10")
         cluster.begin(Delay(links=(Link("n1", CLIENT),), latency_ms=2000))
         if is_late:
@@ -407,7 +407,7 @@ def test_a_response_after_a_stated_limit_is_a_timeout(timeout_s: float, is_late:
 @pytest.mark.parametrize(("method", "arguments"), [("put", ["price", "12"]), ("read_newest", ["price"])])
 def test_a_timeout_names_the_attempt_that_waited_on_the_old_leader(method: str, arguments: list[str]) -> None:
     with SimulatedCluster(plan(3)) as cluster:
-        cluster.stated_timeout_scale = 1
+        cluster.waits.stated_timeout_scale = 1
         old = cluster.put("price", "10")
         cluster.network.isolate(old, clients=True)
         with pytest.raises(WaitTimeoutError, match=rf"the longest failed attempt took 8\.0 s: <client .* to {old}: "):
@@ -416,7 +416,7 @@ def test_a_timeout_names_the_attempt_that_waited_on_the_old_leader(method: str, 
 
 def test_a_timeout_names_the_longest_of_several_failed_attempts() -> None:
     with SimulatedCluster(plan(3), left_out={"leader"}) as cluster:
-        cluster.stated_timeout_scale = 1
+        cluster.waits.stated_timeout_scale = 1
         cluster.kill("n1")
         cluster.network.isolate("n2")
         cluster.wait(10)
@@ -429,7 +429,7 @@ def test_a_timeout_names_the_longest_of_several_failed_attempts() -> None:
 
 def test_a_write_among_the_other_nodes_times_a_failover() -> None:
     with SimulatedCluster(plan(3)) as cluster:
-        cluster.stated_timeout_scale = 1
+        cluster.waits.stated_timeout_scale = 1
         cluster.put("price", "10")
         with cluster.network.isolated("leader", clients=True) as old:
             with pytest.raises(WaitTimeoutError) as too_early:
@@ -454,7 +454,7 @@ def test_a_condition_that_blocks_past_a_stated_limit_is_a_timeout(
     timeout_s: float | None, scale: float | None, blocks_s: float, is_late: bool
 ) -> None:
     with SimulatedCluster(plan(1)) as cluster, ExitStack() as expectations:
-        cluster.stated_timeout_scale = scale
+        cluster.waits.stated_timeout_scale = scale
 
         def blocks() -> bool:
             cluster.wait(blocks_s)

@@ -16,7 +16,7 @@ from tests.plans import plan
 @pytest.fixture
 def cluster() -> Iterator[Cluster]:
     with SimulatedCluster(plan(3)) as cluster:
-        cluster.stated_timeout_scale = 1
+        cluster.waits.stated_timeout_scale = 1
         cluster.put("price", "10")
         yield cluster
 

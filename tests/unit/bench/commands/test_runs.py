@@ -6,6 +6,7 @@ import contextlib
 import re
 import shutil
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -21,10 +22,10 @@ from bench.core.timeline import Killed
 from bench.core.verdict import CheckResult, Verdict
 from bench.core.violation import FailureSignature, StoredViolation
 from bench.runs import store
-from bench.runs.check_table import BUILT_IN_CHECKS
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import CheckResults
 from bench.scenarios import test_basics
+from bench.verdicts.table import BUILT_IN
 from tests.plans import plan
 from tests.runs import run_test
 
@@ -204,7 +205,7 @@ def test_check_shows_original_finding_when_it_differs(runs: Path, monkeypatch: p
         return CheckResult("traces_follow_raft", Verdict.INVALID, "they do not")
 
     stored_run(runs)
-    monkeypatch.setitem(BUILT_IN_CHECKS, "traces_follow_raft", fixed)
+    monkeypatch.setitem(BUILT_IN, "traces_follow_raft", replace(BUILT_IN["traces_follow_raft"], check=fixed))
     result = bench("check", "last")
     assert result.exit_code == 1
     lines = result.output.splitlines()

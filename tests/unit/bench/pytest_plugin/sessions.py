@@ -7,7 +7,9 @@ PREAMBLE = """
 import pytest, unittest
 from bench.api import *
 from bench.core.timeline import BenchFailed
-from bench.workloads.key_value import CLIENTS
+from bench.workloads.key_value import KEY_VALUE
+
+CLIENTS = KEY_VALUE[0].checks
 
 def undecided(evidence):
     return CheckResult("undecided", Verdict.UNKNOWN, "too few reads")

@@ -9,7 +9,8 @@ import pytest
 from bench.core.case import Case
 from bench.core.steps import Steps, Wait
 from bench.core.verdict import CheckResult, Verdict
-from bench.runs.runner import Run, run_case
+from bench.runs.result import Run
+from bench.runs.runner import run_case
 from tests.round_cases import write_rounds
 from tests.unit.bench.pytest_plugin.sessions import PLUGIN, run
 

@@ -15,11 +15,11 @@ from bench.runs import checking, store
 from bench.runs.runner import run_case
 from bench.scenarios.known_bugs import BUGS
 from bench.search import search_result
-from bench.workloads.key_value import CLIENTS
 from tests.docs import PAGES, differences, write_files
 from tests.model.toy import modelled
 from tests.register import describe
 from tests.round_cases import FAILING, case_of, write_rounds
+from tests.unit.bench.operations import CLIENTS
 from tests.unit.bench.pytest_plugin.sessions import PLUGIN, run
 
 

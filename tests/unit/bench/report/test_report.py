@@ -15,7 +15,6 @@ import pytest
 from click.testing import CliRunner, Result
 
 from bench.cluster.cluster import Cluster
-from bench.cluster.recovery.checklist import ChecklistRow, CheckState, RecoveryCheck
 from bench.commands.main import cli
 from bench.core.case import Case
 from bench.core.timeline import (
@@ -25,9 +24,11 @@ from bench.core.verdict import CheckResult, Edge, Verdict
 from bench.report.page import describe_check, try_write_report, write
 from bench.runs import case_file, store
 from bench.runs.manifest import Manifest, RunKind
-from bench.runs.runner import Run, run_case
+from bench.runs.result import Run
+from bench.runs.runner import run_case
 from bench.scenarios import test_basics
 from bench.scenarios.known_bugs import BUGS
+from bench.verdicts.checklist import ChecklistRow, CheckState, RecoveryCheck
 from bench.workloads.key_value.requests import Put
 from tests.plans import plan
 from tests.runs import run_test

@@ -27,7 +27,7 @@ from bench.core.errors import (
 from bench.core.user_code.timeouts import TimeLimitError
 from bench.runs import store
 from bench.runs.checking import recheck
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from faults.links import UP
 from tests.runs import run_test
 

@@ -15,7 +15,7 @@ from bench.core.violation import FailureSignature, Precondition, StoredViolation
 from bench.runs import case_file
 from bench.runs.outcomes import FAILED_WAIT
 from bench.runs.reproduction import SKIP, ReplayOutcome, Reproduction, stored_violation, with_rate, with_repeat
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from bench.runs.specs import LEFT_OUT
 from faults.kinds import Pause
 

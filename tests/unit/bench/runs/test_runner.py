@@ -34,11 +34,13 @@ from bench.report.terminal import explain
 from bench.runs import case_file, checking, runner, store
 from bench.runs.checking import recheck
 from bench.runs.outcomes import Phase
-from bench.runs.runner import Run, run_case
+from bench.runs.result import Run
+from bench.runs.runner import run_case
 from bench.runs.specs import LEFT_OUT
 from bench.runs.store import RunOverError, RunState
 from bench.scenarios import test_basics
 from bench.scenarios.known_bugs import BUGS
+from bench.verdicts import table
 from bench.workloads import WORKLOADS
 from faults.errors import UserError
 from faults.kinds import Cut, Delay, JoinAtWrongAddress, MessageFaults, SlowDisk
@@ -87,7 +89,7 @@ def test_manifest_records_parameters(tmp_path: Path) -> None:
     assert manifest.profile == "default"
     assert manifest.plan == plan(5, profile="default", seed=9)
     assert manifest.checks == tuple(
-        check.__name__ for check in checking.checks_of_run((), Visibility.TRACES, WORKLOADS["keys"])
+        check.__name__ for check in table.checks_of_run((), Visibility.TRACES, WORKLOADS["keys"])
     )
     assert manifest.verdict == result.verdict
     assert manifest.digest == result.digest
@@ -453,15 +455,15 @@ def test_user_check_does_not_shadow_builtin() -> None:
     def traces_follow_raft(evidence: Evidence) -> CheckResult:
         return CheckResult("traces_follow_raft", Verdict.VALID, "as far as anybody knows")
 
-    name = checking.name_of(traces_follow_raft)
-    assert checking.find(name) is None
-    assert checking.find(name, [traces_follow_raft]) is traces_follow_raft
-    assert checking.find("traces_follow_raft", [traces_follow_raft]) is transitions.traces_follow_raft
+    name = table.name_of(traces_follow_raft)
+    assert table.find(name) is None
+    assert table.find(name, [traces_follow_raft]) is traces_follow_raft
+    assert table.find("traces_follow_raft", [traces_follow_raft]) is transitions.traces_follow_raft
 
 
 @pytest.mark.parametrize("name", ["os.system", "table", "own:os.system", "Evidence", "checkers"])
 def test_find_ignores_names_that_are_not_checks(name: str) -> None:
-    assert checking.find(name) is None
+    assert table.find(name) is None
 
 
 def test_violation_cites_writes_at_its_indexes(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from bench.commands.common.errors import reporting_errors
 from bench.core.user_code.loading import execute_file
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from tests.runs import run_test
 
 HEADING = """

@@ -13,7 +13,8 @@ from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.core.violation import FailureSignature
 from bench.runs import case_file
 from bench.runs.reproduction import without_rate
-from bench.runs.runner import Run, run_case
+from bench.runs.result import Run
+from bench.runs.runner import run_case
 from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
 from bench.search.pool import TimeUpError, WorkerPool

@@ -22,7 +22,7 @@ from bench.report.export import export
 from bench.report.page import page
 from bench.report.run_view import view_of
 from bench.runs import store
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from bench.runs.store import StoredRun
 from bench.search.case_result import CaseResult
 from bench.search.shrink import has_faults, shrink_case

@@ -17,7 +17,7 @@ from bench.core.steps import Steps
 from bench.core.timeline import RoundEnded, UserCommand
 from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.core.violation import FailureSignature
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
 from bench.search.pool import WorkerPool

@@ -19,7 +19,7 @@ from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.coverage import Coverage, RoundResult
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import CheckResult, Verdict
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from bench.scenarios.round_helpers import GETS_SNAPSHOT
 from bench.scenarios.rounds import ROUNDS
 from bench.search.case_result import CaseResult

@@ -18,7 +18,7 @@ from bench.workloads.eventual import EVENTUAL, newer_writes_win
 from bench.workloads.key_value.requests import NO_KEY, Delete, Get, Put
 from faults.kinds import ClockJump
 from tests.runs import marker_of
-from tests.unit.bench.operations import LOST, as_evidence, done, operation, read
+from tests.unit.bench.operations import LOST, as_evidence, checks_of, done, operation, read
 
 A, B = done(1, Put("x", "a"), 1), done(2, Put("x", "b"), 2, "n2")
 STARTS = (Started(0, "n1"), Started(0, "n2"))
@@ -30,7 +30,7 @@ def reads(at_s: float, *values: str | None) -> list[Operation]:
 
 
 def problems(history: list[Operation], verdict: Verdict) -> dict[str, str]:
-    results = [check(as_evidence(history, STARTS)) for check in EVENTUAL.all_checks]
+    results = [check(as_evidence(history, STARTS)) for check in checks_of(EVENTUAL)]
     return {result.check: result.reason for result in results if result.verdict is verdict}
 
 
@@ -64,7 +64,7 @@ def test_an_anomaly_is_named(history: list[Operation], check: str, text: str) ->
     ],
 )
 def test_stale_reads_and_any_winner_of_a_conflict_pass(history: list[Operation]) -> None:
-    assert {*problems(history, Verdict.VALID), "newer_writes_win"} == {check.__name__ for check in EVENTUAL.all_checks}
+    assert {*problems(history, Verdict.VALID), "newer_writes_win"} == {check.__name__ for check in checks_of(EVENTUAL)}
     assert problems(history, Verdict.SKIPPED).keys() == {"newer_writes_win"}
 
 
@@ -188,4 +188,4 @@ def test_the_replicas_get_their_time_after_a_freeze(
     values: tuple[str | None, ...], read_s: float, is_violation: bool
 ) -> None:
     evidence = as_evidence([A, *reads(read_s, *values)], (*STARTS, BenchFroze(29, 2, 27)))
-    assert any(check(evidence).verdict.is_violation for check in EVENTUAL.all_checks) is is_violation
+    assert any(check(evidence).verdict.is_violation for check in checks_of(EVENTUAL)) is is_violation

@@ -14,6 +14,7 @@ from bench.core.operations import Operation, Outcome, Request, Response
 from bench.core.verdict import CheckResult, Verdict, combined, first_violation
 from bench.core.workload import ClientState
 from bench.workloads.log import LOG_WORKLOAD, Append, Read, acknowledged_entries_survive, next_page
+from tests.unit.bench.operations import checks_of
 
 Step = tuple[str, Request, Response]
 NODES = ("n1", "n2", "n3")
@@ -35,7 +36,7 @@ def history_of(steps: Sequence[Step]) -> list[Operation]:
 
 
 def results(history: Sequence[Operation]) -> list[CheckResult]:
-    return [check(Evidence(tuple(history), {}, ())) for check in LOG_WORKLOAD.all_checks]
+    return [check(Evidence(tuple(history), {}, ())) for check in checks_of(LOG_WORKLOAD)]
 
 
 def violation(*steps: Step) -> CheckResult | None:

@@ -9,8 +9,8 @@ import pytest
 
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.verdict import Verdict
-from bench.runs.check_table import BUILT_IN_CHECKS
 from bench.runs.checking import check_all
+from bench.verdicts.table import BUILT_IN
 from bench.workloads.queue import (
     QUEUE,
     TWO_STEP_QUEUE,
@@ -120,7 +120,7 @@ def test_a_node_is_read_until_it_has_delivered_and_is_empty_and_no_message_is_mi
     [(["linearizable"], ["UNKNOWN", "INVALID", "SKIPPED"]), (["no_message_is_lost"], []), ([], [])],
 )
 def test_a_queue_beside_the_default_workload_is_checked_too(checks: list[str], verdicts: list[str]) -> None:
-    results = check_all([BUILT_IN_CHECKS[name] for name in checks], as_evidence([got(1, "junk")]))
+    results = check_all([BUILT_IN[name].check for name in checks], as_evidence([got(1, "junk")]))
     assert [result.verdict for result in results if result.check not in checks] == verdicts
 
 

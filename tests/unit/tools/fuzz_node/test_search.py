@@ -23,7 +23,7 @@ from bench.core.verdict import CheckResult, Verdict, Visibility
 from bench.runs import case_file
 from bench.runs.runner import run_case
 from bench.scenarios.known_bugs import BUGS
-from bench.workloads.key_value import CLIENTS, KEY_VALUE
+from bench.workloads.key_value import KEY_VALUE
 from faults.kinds import Pause
 from node.client_requests import Read
 from node.machine.kv import Command, Decision, KeyValueStore, Result, Session
@@ -31,6 +31,7 @@ from node.machine.state_machine import FrozenState, StateMachine
 from tests.forked import run_python
 from tests.marks import long_except
 from tests.unit.bench.cases import PASSED
+from tests.unit.bench.operations import CLIENTS
 from tests.unit.bench.searches import bench
 from tools.fuzz_node.__main__ import main
 from tools.fuzz_node.cases import case_of

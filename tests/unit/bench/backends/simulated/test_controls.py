@@ -11,8 +11,7 @@ import pytest
 from bench.cluster.cluster import Cluster
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
-from bench.runs.runner import Run
-from bench.workloads.key_value import CLIENTS
+from bench.runs.result import Run
 from faults.kinds import (
     AnyFault,
     ClockDrift,
@@ -23,6 +22,7 @@ from faults.kinds import (
 from node.raft import Raft
 from tests.live.disks import test_controls as live_controls
 from tests.runs import run_test
+from tests.unit.bench.operations import CLIENTS
 
 pytestmark = pytest.mark.usefixtures("invariants")
 

@@ -11,7 +11,6 @@ from bench.backends.simulated.backend import SimulatedBackend, SimulatedCluster,
 from bench.checkers.liveness import service_recovers
 from bench.cluster.cluster import Cluster
 from bench.cluster.recovery.attempt import RecoveryAttempt, new_recovery
-from bench.cluster.recovery.checklist import recovery_checks_pass
 from bench.cluster.recovery.convergence import Convergence
 from bench.cluster.recovery.phase import RecoveryPhase
 from bench.cluster.recovery.probes import Probes, lacks_leader, single_write
@@ -22,6 +21,7 @@ from bench.core.status import NodeStatus, to_record
 from bench.core.timeline import Probed, RecoveryFinished, select
 from bench.core.verdict import Verdict
 from bench.core.workload import OpGenerator, Workload, each_served
+from bench.verdicts.checklist import recovery_checks_pass
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.requests import Freshness, Get, Put
@@ -144,7 +144,7 @@ def test_a_wait_for_convergence_fails_if_writes_do_not_help() -> None:
 
 def delay_probes(cluster: Cluster, delay_s: float) -> None:
     """Delay the requests to the leader, and make the limits of waits exact."""
-    cluster.stated_timeout_scale = 1
+    cluster.waits.stated_timeout_scale = 1
     cluster.begin(Delay(links=(Link(CLIENT, cluster.wait_for_leader()),), latency_ms=round(1000 * delay_s)))
 
 

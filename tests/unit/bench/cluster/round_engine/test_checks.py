@@ -13,7 +13,8 @@ from bench.cluster.cluster import Cluster
 from bench.core.operations import Access
 from bench.core.timeline import Overloaded, RecoveryBegan, RecoveryFinished, RecoveryOutcome
 from bench.core.verdict import Verdict, Visibility
-from bench.runs.runner import Run, run_case
+from bench.runs.result import Run
+from bench.runs.runner import run_case
 from bench.search.context import REST_S, CaseEvent, SearchContext
 from bench.search.progress import RoundProgress
 from node.raft import Raft

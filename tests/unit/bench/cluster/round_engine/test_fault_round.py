@@ -8,7 +8,8 @@ from bench.api import Cluster, Verdict, fault_round
 from bench.core.analysis.periods import round_of
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.verdict import Visibility
-from bench.runs.runner import Run, run_case
+from bench.runs.result import Run
+from bench.runs.runner import run_case
 from faults.errors import UserError
 from tests.forked import run_pytest
 from tests.runs import ROUND_SETTINGS

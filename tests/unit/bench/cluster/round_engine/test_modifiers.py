@@ -13,7 +13,7 @@ from bench.core.capabilities import NOT_SIMULATED
 from bench.core.case import Case
 from bench.core.verdict import Verdict, Visibility
 from bench.report.terminal import explain
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from bench.scenarios.rounds import ROUNDS
 from faults.errors import UserError
 from faults.kinds import Pause

@@ -19,7 +19,8 @@ from bench.core.verdict import Verdict
 from bench.core.workload import Workload
 from bench.report.terminal import explain
 from bench.runs.checking import recheck
-from bench.runs.runner import Run, run_case
+from bench.runs.result import Run
+from bench.runs.runner import run_case
 from bench.scenarios.rounds import ROUNDS
 from bench.search.context import SearchContext
 from bench.search.selection import FAULT_NAMES

@@ -9,7 +9,8 @@ from msgspec.structs import replace
 from bench.core.capabilities import NOT_SIMULATED
 from bench.core.case import Case, NodeSettings, Rounds, Settings
 from bench.core.verdict import Visibility
-from bench.runs.runner import Run, open_run
+from bench.runs.result import Run
+from bench.runs.runner import open_run
 from bench.runs.specs import prepare_case
 from bench.scenarios.rounds import ROUNDS
 from tests.round_orders import planned_round

@@ -15,7 +15,7 @@ from bench.core.case import Case, PlannedRound
 from bench.core.violation import FailureSignature, StoredViolation
 from bench.report.brief import height
 from bench.runs import case_file
-from bench.runs.runner import Run
+from bench.runs.result import Run
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from bench.search.case_runner import CaseRunner
 from tests.docs import PROGRESS

@@ -19,7 +19,8 @@ from bench.core.operations import Operation, Outcome, Request, Response
 from bench.core.verdict import Verdict, Visibility
 from bench.report.causes import black_box_causes
 from bench.report.terminal import explain
-from bench.runs.runner import Run, run_case
+from bench.runs.result import Run
+from bench.runs.runner import run_case
 from bench.scenarios.rounds import ROUNDS, snapshots
 from bench.workloads.key_value.requests import Delete, Put
 from tests.unit.bench.scenarios.rounds import snapshot_bugs

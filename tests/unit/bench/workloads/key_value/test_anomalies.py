@@ -8,6 +8,7 @@ from bench.checkers.fault_coverage import coverage_of
 from bench.checkers.liveness import healthy_majority_is_available, service_recovers
 from bench.checkers.statuses import statuses_are_consistent
 from bench.core.case import PlannedRound
+from bench.core.checker import AnyCheck
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.timeline import (
@@ -24,10 +25,10 @@ from bench.core.timeline import (
 )
 from bench.core.verdict import CheckResult, distinct_violations
 from bench.runs.checking import check_all
-from bench.workloads.key_value import CLIENTS
 from bench.workloads.key_value.requests import Cas, Delete, Freshness, Get, Put
 from faults.kinds import Cut, Pause
 from faults.links import Link
+from tests.unit.bench.operations import CLIENTS
 from tests.unit.bench.records import active
 from tests.unit.bench.workloads.key_value.histories import NOT_KNOWN, at, done, linearizable_read
 
@@ -116,7 +117,13 @@ HISTORIES = {
 
 
 def results_of(history: list[Operation], *timeline: Record) -> list[CheckResult]:
-    checks = (no_node_crashes, *CLIENTS, statuses_are_consistent, service_recovers, healthy_majority_is_available)
+    checks: tuple[AnyCheck, ...] = (
+        no_node_crashes,
+        *CLIENTS,
+        statuses_are_consistent,
+        service_recovers,
+        healthy_majority_is_available,
+    )
     return distinct_violations(check_all(checks, Evidence(tuple(history), {}, timeline)))
 
 

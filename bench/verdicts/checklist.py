@@ -20,7 +20,6 @@ from typing import NamedTuple
 from bench.checkers.followers import followers_serve
 from bench.checkers.liveness import healed_s, service_recovers
 from bench.checkers.notes import has_expected_log_line, how_to_exclude_replica
-from bench.cluster.backend.shards import shard_keys
 from bench.core import timeline
 from bench.core.analysis import views
 from bench.core.analysis.membership import Membership, MemberState
@@ -30,7 +29,7 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request
 from bench.core.timeline import RecoveryBegan, RecoveryFinished, ViewsPolled
 from bench.core.verdict import CheckResult, Remedy, Verdict
-from bench.core.workload import Workload, each_served
+from bench.core.workload import Workload, each_served, shard_keys
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value import KEY_VALUE
 from faults.phrases import counted, listed

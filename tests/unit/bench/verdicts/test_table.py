@@ -7,8 +7,8 @@ from bench.core.case import PlannedRound
 from bench.core.evidence import Evidence
 from bench.core.timeline import BenchFroze, Exited, HalfClosed, NoPacketDrops, Record, RoundEnded, UntrackedSyscall
 from bench.core.verdict import Check, CheckResult, Verdict, Visibility
-from bench.runs.check_table import BUILT_IN_CHECKS, OPTIONAL_CHECKS, SKIP_NOTICES, table
-from bench.runs.checking import check_all, checks_of_run, find, name_of
+from bench.runs.checking import check_all
+from bench.verdicts.table import BUILT_IN, checker_of, checks_of_run, find, name_of, table
 from bench.workloads import WORKLOADS
 from faults.links import Link
 
@@ -41,13 +41,14 @@ def test_the_weaker_check_of_hits_replaces_the_stronger_one() -> None:
 
 def test_each_built_in_check_is_found_by_a_name_of_its_own() -> None:
     for workload in WORKLOADS.values():
-        for check in (*table(workload.all_checks, OPTIONAL_CHECKS), *SKIP_NOTICES):
-            assert find(name_of(check)) is check
+        for checker in table(workload.checkers):
+            assert find(name_of(checker.check)) is checker.check
+            assert checker_of(checker.check) == checker, "two records of one check differ"
 
 
 def test_a_built_in_check_may_have_several_results_and_what_was_skipped_follows() -> None:
     timeline = (NoPacketDrops(0, "no permission"), Exited(1, "n1", 1), Exited(2, "n2", -11))
-    results = check_all([BUILT_IN_CHECKS["no_node_crashes"]], Evidence((), {}, timeline))
+    results = check_all([BUILT_IN["no_node_crashes"].check], Evidence((), {}, timeline))
     assert [result.verdict for result in results] == [Verdict.CRASH, Verdict.CRASH, Verdict.SKIPPED]
 
 

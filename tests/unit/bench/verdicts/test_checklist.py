@@ -10,7 +10,6 @@ import pytest
 from bench.backends.simulated.backend import SimulatedCluster
 from bench.checkers.liveness import service_recovers
 from bench.cluster.recovery.attempt import RecoveryAttempt, RecoveryError, new_recovery
-from bench.cluster.recovery.checklist import CheckState, RecoveryCheck, recovery_checks, recovery_checks_pass
 from bench.cluster.recovery.phase import RecoveryPhase
 from bench.core.case import NodeSettings, Plan, Settings
 from bench.core.evidence import Evidence
@@ -28,6 +27,7 @@ from bench.core.timeline import (
     select,
 )
 from bench.core.verdict import Verdict
+from bench.verdicts.checklist import CheckState, RecoveryCheck, recovery_checks, recovery_checks_pass
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value.requests import Cas, Get
 from faults.kinds import JoinAtWrongAddress

@@ -6,7 +6,13 @@ from dataclasses import replace
 import pytest
 
 from bench.checkers.liveness import service_recovers
-from bench.cluster.recovery.checklist import (
+from bench.core import timeline
+from bench.core.evidence import Evidence
+from bench.core.expected import Expected
+from bench.core.operations import Operation, Outcome, Request, Response
+from bench.core.timeline import BareMajority, Record, RecoveryOutcome, RoundsPlanned, Status, View, ViewsPolled
+from bench.core.verdict import Verdict
+from bench.verdicts.checklist import (
     CLUSTER,
     ChecklistRow,
     CheckState,
@@ -15,12 +21,6 @@ from bench.cluster.recovery.checklist import (
     recovery_checks,
     recovery_checks_pass,
 )
-from bench.core import timeline
-from bench.core.evidence import Evidence
-from bench.core.expected import Expected
-from bench.core.operations import Operation, Outcome, Request, Response
-from bench.core.timeline import BareMajority, Record, RecoveryOutcome, RoundsPlanned, Status, View, ViewsPolled
-from bench.core.verdict import Verdict
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value.requests import Cas, Freshness, Get, Put
 from faults.kinds import Cut, Pause
