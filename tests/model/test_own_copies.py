@@ -9,9 +9,7 @@ from bench.api import Cluster, Verdict
 from bench.checkers.notes import how_to_exclude_replica
 from bench.report.terminal import explain
 from bench.runs.result import Run
-from bench.runs.runner import Run
-from bench.systems.config import reading as schema
-from bench.systems.config import schema
+from bench.systems.config import reading
 from bench.verdicts.checklist import EXCLUDED_REPLICA, NO_LOCAL_READS, RecoveryCheck
 from faults.errors import UserError
 from tests.model.backend import in_place_of_processes
@@ -188,7 +186,7 @@ def test_only_a_declared_replica_may_differ(
 def test_a_declaration_must_name_a_node_or_a_role(tmp_path: Path) -> None:
     system = write_config(tmp_path, config='unsupported = ["local_reads:standby"]')
     with pytest.raises(UserError, match="`local_reads:standby` names no node or role"):
-        schema.read(system)
+        reading.read(system)
 
 
 @pytest.mark.parametrize(
