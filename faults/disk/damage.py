@@ -24,7 +24,7 @@ def damage_file(folder: Path, damage: Damage, pattern: str, rng: random.Random) 
 
     The damage always hits a byte that is not zero, because most of a preallocated log is never read. Larger files are
     more likely to be chosen. A file with a hard link outside the node's folder, the parent of `folder`, is first
-    replaced with a copy. Raises OSError, and ValueError if `folder` is a link that leads out of the node's folder.
+    replaced with a copy. Raises OSError, and UserError if `folder` is a link that leads out of the node's folder.
     """
     require_inside(folder, folder.parent)
     used: dict[Path, dict[int, int]] = {}

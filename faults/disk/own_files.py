@@ -14,6 +14,7 @@ from pathlib import Path
 
 from faults.disk.folder_trees import Inode, inode_of, walk
 from faults.disk.tracked_file import writable
+from faults.errors import UserError
 
 
 def is_inside(path: Path, folder: Path) -> bool:
@@ -22,9 +23,9 @@ def is_inside(path: Path, folder: Path) -> bool:
 
 
 def require_inside(path: Path, folder: Path) -> None:
-    """Raise ValueError if `path` leads out of the node's `folder`."""
+    """Raise UserError if `path` leads out of the node's `folder`."""
     if not is_inside(path, folder):
-        raise ValueError(
+        raise UserError(
             f"cannot change {path}: it leads to {os.path.realpath(path)}, outside the node's folder; "
             "copy the files instead of linking them"
         )

@@ -38,6 +38,7 @@ NOT_CONSTRUCTED = (
     api.Sides,
     api.FileSyscall,
     api.WaitTimeoutError,
+    *(kind for kind in vars(api).values() if isinstance(kind, type) and issubclass(kind, api.Record)),
 )
 """The bench returns or raises these, or they serve only in annotations."""
 PARTS = (api.FailureSignature, api.Link, api.Rate, Item)

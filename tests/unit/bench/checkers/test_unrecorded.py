@@ -12,7 +12,7 @@ from bench.core.timeline import Exited, KeysExposed, KeysShared, Record, Unrecor
 from bench.core.verdict import CheckResult, Verdict, by_precedence
 from bench.core.workload import Rate
 from bench.runs.checking import check_all
-from bench.workloads.eventual import EVENTUAL
+from bench.workloads.key_value import STALE_READS
 from bench.workloads.key_value.requests import Cas, Delete, Freshness, Get, GetAll, Put
 from bench.workloads.log import LOG_WORKLOAD, Append, Read
 from tests.plans import plan
@@ -90,7 +90,7 @@ def test_a_call_that_no_workload_knows_may_write_anything() -> None:
 @pytest.mark.parametrize(("key", "verdict"), [("k", Verdict.SKIPPED), ("other", Verdict.INVALID)])
 def test_an_eventual_store_leaves_them_only_their_keys(key: str, verdict: Verdict) -> None:
     evidence = Evidence((OLD, stale_read(30, "theirs")), {}, (KeysShared(5, (key,)),))
-    assert by_precedence(check_all(EVENTUAL.checks, evidence))[0].verdict is verdict
+    assert by_precedence(check_all([STALE_READS.check], evidence))[0].verdict is verdict
 
 
 @pytest.mark.parametrize(
