@@ -376,7 +376,7 @@ class ServiceMeasured(Record, frozen=True):
 
 
 class Status(NodeRecord, frozen=True):
-    """A node's response to a status request that was sent at `since_s`. Statuses are polled, so a change appears late."""
+    """A node's response to a status request that was sent at `since_s`. It is polled, so a change appears late."""
 
     since_s: float
     role: str
