@@ -1,10 +1,11 @@
 """The record of a check: its function, and the properties that decide when it runs and on which evidence."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum, auto
 
 from bench.core.evidence import Evidence
+from bench.core.timeline import Killed
 from bench.core.verdict import CheckResult
 
 AnyCheck = Callable[[Evidence], CheckResult | list[CheckResult]]
@@ -36,17 +37,18 @@ class Scope(Enum):
     RUN = auto()
     """Everything since the start."""
     TEST = auto()
-    """The faults and requests of the last test."""
+    """The faults and requests of the last test. Choose this if the check asks whether that test did enough."""
 
 
 class Final(Enum):
     """The results of a check that are final before the recovery phase."""
 
     ALL = auto()
+    """Neither a pass nor a violation needs the recovery phase."""
     VIOLATIONS = auto()
     """A pass needs the recovery phase. In a run without one, an UNKNOWN about `Reads.VALUES` counts as skipped."""
     NONE = auto()
-    """As `VIOLATIONS`, but a later read can also refute a violation, so the checks during a run omit this one."""
+    """A pass needs it, and later evidence can refute a violation. So the checks during a run omit this one."""
 
 
 class Use(Enum):
@@ -80,4 +82,10 @@ class Checker:
 
 def of_user(check: AnyCheck) -> Checker:
     """Return the record of a user's check, which may read anything."""
-    return Checker(check, Reads.TIMELINE, Scope.RUN, Final.ALL)
+    return Checker(check, Reads.TIMELINE, Scope.RUN, Final.ALL, examines=_without_final_kills)
+
+
+def _without_final_kills(evidence: Evidence) -> Evidence:
+    """Leave out the kills by which the bench stops a live cluster. A check would take them for faults."""
+    kept = (record for record in evidence.timeline if not (isinstance(record, Killed) and record.at_s > evidence.end_s))
+    return replace(evidence, timeline=tuple(kept))

@@ -13,6 +13,7 @@ from bench.core.case import Settings
 from bench.core.expected import Expected
 from bench.core.operations import NO_RESPONSE, Operation
 from bench.core.timeline import ApplicationStarted, R, Ready, Record, ScenarioEnded, select
+from faults.errors import UserError
 
 T = TypeVar("T")
 TraceRecord = Mapping[str, Any]
@@ -59,8 +60,14 @@ class Evidence:
     """The timeout scale of the system config, which the run may override in `settings`."""
 
     def records(self, kind: type[R]) -> Iterator[R]:
-        """Yield the timeline's records that are instances of `kind`, such as `FaultBegan` or `Status`, in order."""
+        """Yield the timeline's records that are instances of `kind`, such as `FaultBegan` or `Status`, in order.
+
+        Raises UserError unless `kind` is a subclass of `Record`.
+        """
         if kind not in self._derived:
+            if not (isinstance(kind, type) and issubclass(kind, Record)):
+                advice = "pass one class of the timeline, such as FaultBegan or Status"
+                raise UserError(f"cannot select records by {getattr(kind, '__name__', repr(kind))}: {advice}")
             self._derived[kind] = list(select(self.timeline, kind))
         return iter(self._derived[kind])
 

@@ -140,7 +140,8 @@ class RoundEnded(Record, frozen=True):
 class FaultEnded(Record, frozen=True):
     """The record that fault `number` has stopped affecting `targets`, which may be only some of its targets.
 
-    `hits` measures its effect, such as 12 messages. A fault that outlasts the scenario reports that without targets.
+    `hits` measures its effect, such as 12 messages. If a fault is still active at the end of the run, its record has
+    `hits` but no `targets`.
     """
 
     number: int
@@ -242,6 +243,7 @@ class Started(NodeRecord, frozen=True):
     role: str = ""
     """The node's role in its system config, if nodes differ."""
     has_clients: bool = True
+    """False for a node to which no client connects, such as an arbiter."""
 
     phrase = "started"
 

@@ -14,6 +14,7 @@ from functools import partial
 
 from bench.core.checker import Checker, Final, Reads, Scope
 from bench.core.operations import Operation
+from bench.core.verdict import Check
 from bench.core.workload import Workload
 from bench.workloads.key_value import generators, sessions
 from bench.workloads.key_value.durability import acknowledged_writes_survive, unread_keys
@@ -21,8 +22,12 @@ from bench.workloads.key_value.linearizability import linearizable
 from bench.workloads.key_value.requests import REQUEST_TYPES, Cas, Delete, Freshness, Get, GetAll, Put
 from bench.workloads.key_value.unrecorded import check_unaffected_part, without_uncheckable_reads
 
-_checker = partial(Checker, reads=Reads.VALUES, scope=Scope.RUN, examines=without_uncheckable_reads)
-STALE_READS = _checker(sessions.stale_reads_were_written, final=Final.ALL)
+
+def _checker(check: Check, final: Final) -> Checker:
+    return Checker(check, Reads.VALUES, Scope.RUN, final, examines=without_uncheckable_reads)
+
+
+STALE_READS = _checker(sessions.stale_reads_were_written, Final.ALL)
 
 
 def _rewrite(key: str, text: str | None, last: Operation | None) -> Cas | Delete:
@@ -38,11 +43,11 @@ _workload = partial(
     read=lambda key: Get(key, Freshness.LINEARIZABLE),
     read_copy=lambda keys: Get(keys[0]) if len(keys) == 1 else GetAll(tuple(keys)),
     checkers=(
-        _checker(acknowledged_writes_survive, final=Final.VIOLATIONS),
-        _checker(linearizable, final=Final.ALL),
+        _checker(acknowledged_writes_survive, Final.VIOLATIONS),
+        _checker(linearizable, Final.ALL),
         STALE_READS,
-        _checker(sessions.reads_never_go_back, final=Final.ALL),
-        _checker(sessions.batch_reads_are_atomic, final=Final.ALL),
+        _checker(sessions.reads_never_go_back, Final.ALL),
+        _checker(sessions.batch_reads_are_atomic, Final.ALL),
     ),
     despite_other_clients=check_unaffected_part,
     request_types=REQUEST_TYPES,

@@ -1,15 +1,30 @@
 """The selection, the order and the stored names of the checks follow from one table."""
 
+from typing import Any
+
 import pytest
 
 from bench.checkers.fault_coverage import some_fault_hit
 from bench.core.case import PlannedRound
 from bench.core.evidence import Evidence
-from bench.core.timeline import BenchFroze, Exited, HalfClosed, NoPacketDrops, Record, RoundEnded, UntrackedSyscall
+from bench.core.timeline import (
+    BenchFroze,
+    Exited,
+    HalfClosed,
+    Killed,
+    NoPacketDrops,
+    Record,
+    RoundEnded,
+    ScenarioEnded,
+    Stopped,
+    UntrackedSyscall,
+)
 from bench.core.verdict import Check, CheckResult, Verdict, Visibility
 from bench.runs.checking import check_all
 from bench.verdicts.table import BUILT_IN, checker_of, checks_of_run, find, name_of, table
 from bench.workloads import WORKLOADS
+from faults.errors import UserError
+from faults.kinds import Kill
 from faults.links import Link
 
 
@@ -69,3 +84,17 @@ def test_whatever_limits_a_run_is_listed_as_skipped(record: Record, name: str) -
 def test_a_users_check_that_returns_no_result_is_an_error() -> None:
     (result,) = check_all([lambda _: []], Evidence((), {}, ()))
     assert result.verdict is Verdict.ERROR
+
+
+def test_a_users_check_sees_a_kill_of_the_test_but_not_the_stop_of_the_cluster() -> None:
+    def stops(evidence: Evidence) -> CheckResult:
+        return CheckResult("stops", Verdict.VALID, ",".join(stop.node for stop in evidence.records(Stopped)))
+
+    (result,) = check_all([stops], Evidence((), {}, (Killed(1, "n1"), ScenarioEnded(2), Killed(3, "n2"))))
+    assert result.reason == "n1"
+
+
+@pytest.mark.parametrize("kind", [Kill, "FaultBegan", (Killed, Stopped)])
+def test_records_refuses_anything_but_a_class_of_the_timeline(kind: Any) -> None:
+    with pytest.raises(UserError, match="cannot select records by"):
+        Evidence((), {}, ()).records(kind)
