@@ -146,16 +146,22 @@ class StoredViolation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
 
     @property
     def attempts_needed(self) -> int | None:
-        """The number of passing replays after which the violation counts as fixed, or None if it never reproduced.
+        """The number of passing replays after which a case counts as fixed, or None if it never reproduced."""
+        needed = passes_needed(self, MISS_ESTIMATE)
+        return needed and min(needed, MAX_ATTEMPTS)
 
-        The stored reproduction rate is only an estimate. So each pass also lowers the rate that is assumed for the next
-        replay, by Laplace's rule of succession.
-        """
-        if not self.reproduced:
-            return None
-        chance = 1.0
-        for misses in range(MAX_ATTEMPTS):
-            chance *= (self.attempts - self.reproduced + misses + 1) / (self.attempts + misses + 2)
-            if chance <= MISS_ESTIMATE:
-                return misses + 1
-        return MAX_ATTEMPTS
+
+def passes_needed(violation: StoredViolation, miss_estimate: float) -> int | None:
+    """Return after how many passes the chance that all have missed the bug is `miss_estimate`. None without a rate.
+
+    The stored reproduction rate is only an estimate. So each pass also lowers the rate that is assumed for the next
+    replay, by Laplace's rule of succession.
+    """
+    if not violation.reproduced:
+        return None
+    chance = 1.0
+    passes = 0
+    while chance > miss_estimate:
+        chance *= (violation.attempts - violation.reproduced + passes + 1) / (violation.attempts + passes + 2)
+        passes += 1
+    return passes

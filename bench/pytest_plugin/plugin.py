@@ -49,6 +49,9 @@ FLAGS = {
     "keep": "leave the cluster of a failed test running for inspection, until Ctrl-C",
     "diagnose": "run the whole recovery phase after a failure, to see if a longer wait or a restart ends an outage",
 }
+REPLAY_OPTION = "--cluster-replay"
+REPLAY_HELP = "repeat the failed test of this run (a folder, an ID or last) until it has reproduced or counts as fixed"
+NEW_ARGUMENTS = pytest.StashKey[list[str]]()
 CASE_KEYS = (
     (b'"schedule"', b'"members"', b'"length_s"'),
     (b'"rounds"', b'"name"'),
@@ -66,11 +69,39 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     for name, text in FLAGS.items():
         group.addoption(f"--cluster-{name.replace('_', '-')}", action="store_true", help=text)
         parser.addini(f"cluster_{name}", text, type="bool", default=False)
+    group.addoption(REPLAY_OPTION, metavar="RUN", help=REPLAY_HELP)
+    parser.addini("cluster_settings", "fields of Settings for all tests, such as client_timeout_s = 2", type="linelist")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_load_initial_conftests(early_config: pytest.Config, args: list[str]) -> None:
+    """Prepare to start again if a path follows --cluster-replay after a space.
+
+    Pytest looks for its rootdir and its ini file before it knows the options of plugins. So it has taken that path for
+    a test, and has missed the project's configuration if the run is elsewhere.
+    """
+    given = list(early_config.invocation_params.args)
+    position = given.index(REPLAY_OPTION) + 1 if REPLAY_OPTION in given[:-1] else 0
+    if position and os.path.exists(given[position].partition("::")[0]):  # noqa: PTH110  # A long name is no error.
+        given[position - 1 : position + 1] = [f"{REPLAY_OPTION}={given[position]}"]
+        early_config.stash[NEW_ARGUMENTS] = given
+        early_config.known_args_namespace.noconftest = True
+        args.clear()
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_cmdline_main(config: pytest.Config) -> int | None:
+    if NEW_ARGUMENTS not in config.stash:
+        return None
+    if capture := config.pluginmanager.getplugin("capturemanager"):
+        capture.stop_global_capturing()
+    return pytest.main(config.stash[NEW_ARGUMENTS], config.invocation_params.plugins)
 
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", MARKER)
-    if config.getoption("numprocesses", None) and _has_options(config):  # Xdist's controller collects nothing.
+    is_controller = config.getoption("numprocesses", None)  # It collects nothing.
+    if config.getoption("cluster_replay") or (is_controller and _has_options(config)):
         _load(config)
 
 
@@ -92,6 +123,8 @@ def pytest_collection_finish(session: pytest.Session) -> None:
 
 
 def _has_options(config: pytest.Config) -> bool:
+    if config.getoption("cluster_replay") or config.getini("cluster_settings"):
+        return True
     return any(config.getoption(f"cluster_{name}") or config.getini(f"cluster_{name}") for name in HELP | FLAGS)
 
 
@@ -104,6 +137,11 @@ def _load(config: pytest.Config) -> Options:
         config.stash[OPTIONS] = read(config)
         config.stash[TIME_LIMITS] = TimeLimits(_runs_of, _runs_around)
         config.pluginmanager.register(config.stash[TIME_LIMITS])
+        if failed := config.stash[OPTIONS].replay:
+            from bench.pytest_plugin.replay import REPLAY, Replay
+
+            config.stash[REPLAY] = Replay(config, failed)
+            config.pluginmanager.register(config.stash[REPLAY])
     return config.stash[OPTIONS]
 
 

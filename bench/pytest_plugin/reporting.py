@@ -2,9 +2,9 @@
 
 import html
 import os
-import shlex
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
+from itertools import takewhile
 
 import pytest
 
@@ -18,6 +18,8 @@ from bench.report import terminal
 from bench.report.brief import brief
 from bench.report.log_excerpts import application_excerpts, read_log
 from bench.report.run_view import RunView
+from bench.runs.failed_test import Command
+from bench.runs.manifest import RunKind
 from bench.runs.result import Run
 from bench.verdicts.checklist import EXCLUDED_REPLICA, NO_LOCAL_READS
 from bench.verdicts.revision import DATA_NOT_CHECKED, NO_DATA
@@ -28,13 +30,17 @@ MAX_ROWS = 200
 
 def replay_command(owner: pytest.Item | pytest.Module, seed: int) -> str:
     """Return the pytest command that repeats the test with this seed."""
-    _, separator, name = owner.nodeid.partition("::")
-    options = ("system", "workload", "seeded_bug", "profile", "backend", "timeout_scale")
-    values = {option: owner.config.getoption(f"cluster_{option}") for option in options}
-    values["seeds"] = f"{seed}-{seed}" if owner.config.stash[OPTIONS].seeds else None
-    arguments = (f"--cluster-{option.replace('_', '-')}={value}" for option, value in values.items() if value)
+    options = owner.config.stash[OPTIONS]
     file = os.path.relpath(owner.path, owner.config.invocation_params.dir)
-    return shlex.join(["pytest", f"{file}{separator}{name}", *arguments])
+    return str(
+        Command(file, name_in_file(owner), options.given | ({"seeds": f"{seed}-{seed}"} if options.seeds else {}))
+    )
+
+
+def name_in_file(node: pytest.Item | pytest.Module) -> str:
+    """Return a test's name with those of its classes, such as "TestA::test_b[1]". Empty for a module."""
+    inside = takewhile(lambda parent: not isinstance(parent, pytest.File), reversed(node.listchain()))
+    return "::".join(reversed([parent.name for parent in inside]))
 
 
 def attach(
@@ -65,7 +71,7 @@ def attach(
     if verdict.exit_status:
         stored = run.stored
         view = RunView(stored, evidence(), run.results, stored.case(), list(read_log(stored)))
-        headline, *lines = _section(view, result)
+        headline, *lines = _section(view, result, name_in_file(item))
         if has_headline or not headline.endswith(result.reason):
             lines.insert(0, headline)
         item.add_report_section("call", "cluster", "\n".join(lines))
@@ -88,13 +94,15 @@ def attach_waivers(item: pytest.Item, counts: Mapping[str, int]) -> None:
     item.user_properties += [("cluster_waiver", line) for line in terminal.waivers(counts)]
 
 
-def _section(view: RunView, result: CheckResult) -> list[str]:
+def _section(view: RunView, result: CheckResult, test: str) -> list[str]:
     violations = [other for other in distinct_violations(view.results) if other != result]
     bypass = bypass_reason(view.evidence)
     if bypass and bypass not in (result.reason, *result.notes):
         result = replace(result, notes=(*result.notes, bypass))
     others = [other if other.verdict is Verdict.FAILED else replace(other, details=()) for other in violations]
-    return brief(view, [result, *others], terminal.repeat_command(view.run))
+    is_replayable = view.run.manifest.kind is RunKind.TEST and result.verdict.is_failure
+    command = terminal.pytest_replay_command(view.run, test) if is_replayable else terminal.repeat_command(view.run)
+    return brief(view, [result, *others], command)
 
 
 def summary_table(reports: Iterable[pytest.TestReport]) -> str:

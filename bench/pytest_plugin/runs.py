@@ -8,6 +8,7 @@ import warnings
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import fields, replace
+from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
 
@@ -23,7 +24,8 @@ from bench.core.errors import UnsupportedError
 from bench.core.evidence import Evidence
 from bench.core.verdict import CheckResult, Verdict, count_waivers
 from bench.pytest_plugin import reporting
-from bench.pytest_plugin.options import NO_SEEDED_BUG, OPTIONS, PREFIX
+from bench.pytest_plugin.options import NO_SEEDED_BUG, OPTIONS, PREFIX, with_own_settings
+from bench.pytest_plugin.replay import REPLAY, record_run
 from bench.pytest_plugin.time_limits import STDERR, TIME_LIMITS, uncaptured
 from bench.report.brief import early_brief
 from bench.report.terminal import reason_and_advice
@@ -107,10 +109,12 @@ def spec_of_marker(
         profile=require_known("profile", options.profile or str(marked.profile), PROFILES),
         seeded_bug=chosen_seeded_bug(owner.config, marked.seeded_bug),
         timeout_scale=options.timeout_scale or marked.timeout_scale,
+        settings=with_own_settings(options.settings, marked.settings),
+        seed=marked.seed + (owner.config.stash[REPLAY].seed_offset if options.replay else 0),
     )
     if required.seeded_bug:
         require_known("seeded bug", required.seeded_bug, BUGS)
-    command = reporting.replay_command(owner, required.seed)
+    command = reporting.replay_command(owner, marked.seed)
     return spec_of(required, RunKind.TEST, backend=backend, system=chosen.with_workload(workload), command=command)
 
 
@@ -131,6 +135,8 @@ class ClusterRun:
         """The `_identity` of each failure and UNKNOWN so far, which the stop must not repeat."""
         self._reported_waivers = Counter[str]()
         self._subtest_error: BaseException | None = None
+        self._tests: list[tuple[str, int]] = []
+        """For a shared cluster, `PytestRecord.tests`."""
         self._left_by_fixture: dict[str, list[str]] = {}
         """The faults, applications and clients that each fixture of a class or module has left running."""
         self._exits = contextlib.ExitStack()
@@ -185,7 +191,7 @@ class ClusterRun:
             new = [result for result in run.results if self._is_new_at_stop(result)]
             if any(result.verdict.exit_status for result in new):
                 added = replace(run, results=tuple(new))
-                report(item, added, run.stored.evidence, may_fail=True)
+                report(item, added, run.stored.evidence, may_fail=True, tests=self._tests)
                 if why_skipped := report_unknown(added, skips=self._skips_inconclusive(item)):
                     item.stash[LATE_SKIP] = why_skipped
 
@@ -264,7 +270,10 @@ class ClusterRun:
         reporting.attach_waivers(item, waivers - self._reported_waivers)
         self._reported_waivers |= waivers
         may_fail = error is None or outcome.verdict is Verdict.SKIPPED
-        report(item, run, session.evidence_so_far, may_fail=may_fail, since_s=since_s)
+        if item is not self._owner:
+            failures = sum(result.check == OUTCOME and result.verdict.is_failure for result in run.results)
+            self._tests.append((reporting.name_in_file(item), failures))
+        report(item, run, session.evidence_so_far, may_fail=may_fail, since_s=since_s, tests=self._tests)
         why_skipped = report_unknown(run, skips=self._skips_inconclusive(item)) if may_fail else ""
         if outcome.verdict is Verdict.SKIPPED and not isinstance(error, pytest.skip.Exception):
             raise UnsupportedError(outcome.reason)
@@ -345,9 +354,9 @@ class SharedClusterRun(ClusterRun):
 def announcing(owner: pytest.Item | pytest.Module, backend: str) -> Iterator[Announce | None]:
     """Yield a function that explains a violation on stderr at once, bypassing pytest's capture, also under xdist.
 
-    Yields None for a simulated test, which ends soon enough, and for a test that is expected to fail.
+    Yields None for a simulated test, which ends soon enough, and for one that is expected to fail, as in a replay.
     """
-    if backend != "live" or owner.get_closest_marker("xfail"):
+    if backend != "live" or owner.get_closest_marker("xfail") or REPLAY in owner.config.stash:
         yield None
         return
     with uncaptured(owner.config):  # Only here, because no other thread may suspend the capture.
@@ -421,12 +430,20 @@ def _print_step(step: InstallStep) -> None:
 
 
 def report(
-    item: pytest.Item, run: Run, evidence: Callable[[], Evidence], *, may_fail: bool, since_s: float = 0.0
+    item: pytest.Item,
+    run: Run,
+    evidence: Callable[[], Evidence],
+    *,
+    may_fail: bool,
+    since_s: float = 0.0,
+    tests: Sequence[tuple[str, int]] = (),
 ) -> None:
     """Attach the worst check result to the report of the test that began at `since_s`.
 
-    With `may_fail`, also fail the test if that result is a failure.
+    With `may_fail`, also fail the test if that result is a failure. For `tests`, see `record_run`.
     """
+    evidence = cache(evidence)
+    record_run(item, run, evidence, tests)
     decisive = run.decisive
     fails = may_fail and decisive.verdict.is_failure
     if not may_fail and (decisive.check, decisive.rule) == (OUTCOME, CRASHED):
@@ -443,9 +460,10 @@ def report(
 
 def raise_late_skip(item: pytest.Item) -> None:
     """Skip the test if one of its runs has turned UNKNOWN during its teardown."""
-    if LATE_SKIP in item.stash:
+    if why_skipped := item.stash.get(LATE_SKIP, ""):
+        del item.stash[LATE_SKIP]  # A replay runs the test again.
         with as_test_outcome():
-            raise UnsupportedError(item.stash[LATE_SKIP])
+            raise UnsupportedError(why_skipped)
 
 
 def report_unknown(run: Run, *, skips: bool = True) -> str:

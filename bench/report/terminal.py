@@ -38,6 +38,7 @@ from bench.report.causes import black_box_causes
 from bench.report.link_lanes import link_clues
 from bench.report.log_excerpts import log_excerpts
 from bench.report.stacks import MAX_STACKS, stuck_nodes
+from bench.runs.failed_test import parse_command, replay_arguments
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.specs import LEFT_OUT
 from bench.runs.store import CASE, RunState, StoredRun
@@ -345,10 +346,12 @@ def reason_and_advice(result: CheckResult) -> str:
 def repeat_command(run: StoredRun) -> str:
     """Return the command that repeats the run, or "" if there is none."""
     manifest = run.manifest
+    has_failed = manifest.verdict is not None and manifest.verdict.is_failure
     match manifest.kind:
+        case RunKind.TEST if manifest.command and has_failed and not manifest.is_export:
+            return pytest_replay_command(run)
         case RunKind.TEST | RunKind.CASE if manifest.command:
-            # Quoted again, so that a forged manifest cannot add a second command.
-            return shlex.join(["pytest", *shlex.split(manifest.command)[1:]])
+            return str(parse_command(manifest.command))  # A forged manifest cannot add a command or an option.
         case RunKind.CHECKUP:
             return shlex.join([*PROGRAM.split(), "doctor", "--system", manifest.plan.system])
         case RunKind.UP if case := run.case():
@@ -358,6 +361,11 @@ def repeat_command(run: StoredRun) -> str:
         case RunKind.CASE:
             return replay_command_for(run.folder / CASE, manifest)
     return ""
+
+
+def pytest_replay_command(run: StoredRun, test: str = "") -> str:
+    """Return the command that repeats a failed test until it has reproduced. `test` selects one of a shared cluster."""
+    return shlex.join(replay_arguments(run, relative_path(run.folder), test))
 
 
 def replay_command_for(file: Path, manifest: Manifest) -> str:

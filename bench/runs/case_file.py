@@ -1,5 +1,6 @@
 """Loads a case from a file. Cases come from other people, so the file cannot choose the code that runs."""
 
+import shlex
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -11,6 +12,7 @@ from bench.core.files import MAX_JSON_BYTES, OUT_OF_MEMORY, read_at_most
 from bench.core.steps import SetVersion, Steps
 from bench.core.verdict import Visibility
 from bench.runs import interactive, store
+from bench.runs.failed_test import replay_arguments
 from bench.runs.folders import runs_path
 from bench.runs.manifest import RunKind
 from bench.scenarios.known_bugs import BUGS
@@ -84,6 +86,9 @@ def find(source: str, system: SystemSpec | None) -> tuple[Case, str, Visibility]
         run = store.find(runs_path(), source)
         file = run.folder / store.CASE
         if not file.exists():
+            if run.manifest.kind is RunKind.TEST and run.manifest.command:
+                command = shlex.join(replay_arguments(run, run.folder))
+                raise UserError(f"cannot replay {run.id}: it comes from a test; in that test's project, run: {command}")
             if run.manifest.kind is not RunKind.UP:
                 advice = f"`{PROGRAM} show {run.argument}` prints the command that repeats it"
                 raise UserError(f"cannot replay {run.id}: it comes from pytest or doctor; {advice}")

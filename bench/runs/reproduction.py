@@ -1,4 +1,4 @@
-"""Reruns a case, and decides whether its stored violation reproduces or is fixed."""
+"""The rule that decides from repeated attempts whether a stored violation reproduces or is fixed."""
 
 import math
 import statistics
@@ -133,21 +133,25 @@ def with_rate(case: Case, runs: Sequence[Run], unfinished: int = 0) -> Case:
 
     A further `unfinished` replays count as passed.
     """
-    attempts = len(runs) + unfinished
     wanted = case.violation
     assert wanted is not None
     failed = [(run, check_result) for run in runs if (check_result := find_in(run.results, wanted))]
+    # If any replay passed, an early failure was luck, and fewer repetitions would fail less often than measured.
+    if isinstance(case.body, Rounds) and failed and len(failed) == len(runs) + unfinished:
+        case = case.repeated(max(_failed_repetition(check_result, run, case.body) for run, check_result in failed))
+    return case.with_violation(with_measured_rate(wanted, runs, unfinished))
+
+
+def with_measured_rate(wanted: StoredViolation, runs: Sequence[Run], unfinished: int = 0) -> StoredViolation:
+    """Return the violation with the reproduction rate and the precondition measured in `runs`, as for `with_rate`."""
+    failed = [(run, check_result) for run in runs if (check_result := find_in(run.results, wanted))]
     executions = [result for run, _ in failed for result in _executions(run.coverage, wanted.round)]
     needs_precondition = _needs_precondition(executions, default=wanted.needs_precondition)
-    # If any replay passed, an early failure was luck, and fewer repetitions would fail less often than measured.
-    if isinstance(case.body, Rounds) and failed and len(failed) == attempts:
-        case = case.repeated(max(_failed_repetition(check_result, run, case.body) for run, check_result in failed))
     seen = [*(check_result.precondition for _, check_result in failed), wanted.precondition]
     if preconditions := [precondition for precondition in seen if precondition]:
         wanted = replace(wanted, precondition=_common_precondition(preconditions))
-    return case.with_violation(
-        replace(wanted, needs_precondition=needs_precondition, reproduced=len(failed), attempts=attempts)
-    )
+    attempts = len(runs) + unfinished
+    return replace(wanted, needs_precondition=needs_precondition, reproduced=len(failed), attempts=attempts)
 
 
 def _common_precondition(preconditions: Sequence[Precondition]) -> Precondition:
@@ -218,33 +222,60 @@ class Reproduction:
     reproduction rate requires. Shrinking can swap one bug for another, so the unshrunk case must then pass once too.
     Any other violation is a failure too, unless its signature is in `ignored`, or the case's search ignored it.
 
-    `replay`, a case file under pytest and a generated test all take their result from this class.
+    `replay`, a case file under pytest, a generated test and ``--cluster-replay`` all take their result from this class.
+    The last has no case, so its `source` is the violation itself.
     """
 
-    def __init__(self, case: Case, ignored: Collection[str] = (), needed: int | None = None) -> None:
-        assert case.violation is not None
+    def __init__(
+        self, source: Case | StoredViolation, ignored: Collection[str] = (), needed: int | None = None
+    ) -> None:
+        case = source if isinstance(source, Case) else None
+        violation = source.violation if isinstance(source, Case) else source
+        assert violation is not None
         self._case = case
-        self._violation = replace(case.violation, ignored=(*case.violation.ignored, *ignored))
+        self._violation = replace(violation, ignored=(*violation.ignored, *ignored))
         self._ignored = self._violation.ignored
-        self._needed = needed or case.violation.attempts_needed
-        self._original = Reproduction(case.original, ignored, needed=1) if case.original else None
+        self._needed = needed or violation.attempts_needed
+        self.objection = "" if self._needed else NO_RATE
+        """Why no number of passes can confirm a fix, or ""."""
+        self._original = Reproduction(case.original, ignored, needed=1) if case and case.original else None
         self._runs: list[Run] = []
+        self._own_reproduced: list[Run] = []
+        self._own_violated: list[Run] = []
+        self._reasons: list[str | None] = []
+        """For each run, why it is inconclusive, or None."""
 
     def add(self, run: Run) -> Run:
         self._runs.append(run)
+        self._reasons.append(self._why_inconclusive(run))
+        if find_in(run.results, self._violation):
+            self._own_reproduced.append(run)
+        if self._violations_of(run):
+            self._own_violated.append(run)
         return run
+
+    @property
+    def is_stuck(self) -> bool:
+        """Whether further attempts are futile: the last was skipped, or several in a row were inconclusive."""
+        recent = self._reasons[-MAX_INCONCLUSIVE_ATTEMPTS:]
+        is_skipped = bool(self._runs) and self._runs[-1].verdict is Verdict.SKIPPED
+        return is_skipped or (len(recent) == MAX_INCONCLUSIVE_ATTEMPTS and all(recent))
+
+    def attempts_left(self, at_least: int = 1) -> int:
+        """Return how many more attempts must pass, if `at_least` that many must in all. 0 if the answer is final."""
+        if self.failed or (self.is_stuck and (self._needed or self._runs[-1].verdict is Verdict.SKIPPED)):
+            return 0
+        counted_attempts = self._reasons.count(None) if self._needed else len(self._runs)
+        return max(0, max(self._needed or UNMEASURED_ATTEMPTS, at_least) - counted_attempts)
 
     def run_attempts(self, run_once: Callable[[Case], Run], *, at_least: int = 1) -> Iterator[Run]:
         """Replay the case with `run_once`, yielding each run, until the `outcome` is final.
 
         `at_least` is the minimum number of attempts that must pass.
         """
-        yield from retry(
-            lambda: self.add(run_once(self._case)),
-            max(self._needed or UNMEASURED_ATTEMPTS, at_least),
-            until=lambda run: self.failed or run.verdict is Verdict.SKIPPED,
-            inconclusive_reason=self._why_inconclusive if self._needed else None,
-        )
+        assert self._case is not None
+        while self.attempts_left(at_least):
+            yield self.add(run_once(self._case))
         yield from self.replay_original(run_once)
 
     def replay_original(self, run_once: Callable[[Case], Run]) -> Iterator[Run]:
@@ -258,15 +289,14 @@ class Reproduction:
 
     @property
     def _reproduced(self) -> list[Run]:
-        own = [run for run in self._runs if find_in(run.results, self._violation)]
         if self._original and self._original.outcome is ReplayOutcome.REPRODUCED:
-            return own + self._original.failed
-        return own
+            return self._own_reproduced + self._original.failed
+        return self._own_reproduced
 
     @property
     def failed(self) -> list[Run]:
         """The runs that reproduced the violation, or else those with another one that is not ignored."""
-        return self._reproduced or [run for run in self.runs if self._violations_of(run)]
+        return self._reproduced or self._own_violated + (self._original.failed if self._original else [])
 
     def _violations_of(self, run: Run) -> list[CheckResult]:
         found = distinct_violations(run.results, self._ignored)
@@ -288,7 +318,7 @@ class Reproduction:
             return None
         if run.verdict is Verdict.INVALID:
             return f"it ended at another violation ({signature(run.decisive)})"
-        body = self._case.body
+        body = self._case and self._case.body
         has_skipped_rounds = isinstance(body, Rounds) and len(run.coverage.rounds) < len(body.rounds) * body.repeat
         for other in distinct_violations(run.results):
             if has_skipped_rounds or other.verdict is Verdict.CRASH or other.verdict == violation.verdict:
@@ -297,8 +327,7 @@ class Reproduction:
 
     @property
     def _has_passed(self) -> bool:
-        conclusive = sum(not self._why_inconclusive(run) for run in self._runs)
-        return not (self.failed or self.errors) and self._needed is not None and conclusive >= self._needed
+        return not (self.failed or self.errors or self.objection) and self._reasons.count(None) >= (self._needed or 1)
 
     @property
     def outcome(self) -> ReplayOutcome:
@@ -320,9 +349,9 @@ class Reproduction:
     def summary(self) -> str:
         """Return a phrase such as "occurred in 2 of 5 attempts", without the attempts of the original case."""
         attempts = counted(len(self._runs), "attempt")
-        if reproduced := sum(run in self._reproduced for run in self._runs):
+        if reproduced := len(self._own_reproduced):
             return f"occurred in {reproduced} of {attempts}"
-        if reasons := [reason for run in self._runs if (reason := self._why_inconclusive(run))]:
+        if reasons := list(filter(None, self._reasons)):
             return f"was not reproduced in {attempts}, of which {len(reasons)} proved nothing ({reasons[-1]})"
         return f"was not reproduced in {attempts}"
 
@@ -350,10 +379,9 @@ class Reproduction:
             lines.append(f"  in the original case (before shrinking), it {self._original.summary()}")
         elif self.errors:
             lines.append(f"  an attempt had an ERROR: {self.errors[0].decisive.reason}")
-        elif self.outcome is ReplayOutcome.INCONCLUSIVE and self._needed:
-            lines.append(f"  to confirm a fix, {counted(self._needed, 'attempt')} must meet the precondition")
         elif self.outcome is ReplayOutcome.INCONCLUSIVE:
-            lines.append(f"  {NO_RATE}")
+            too_few = f"to confirm a fix, {counted(self._needed or 0, 'attempt')} must meet the precondition"
+            lines.append(f"  {self.objection or too_few}")
         others = Counter[str]()
         for run in self.runs:
             if run not in self._reproduced:

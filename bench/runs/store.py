@@ -8,6 +8,7 @@
         timeline.jsonl       the bench's actions
         nodes/<node>/        trace.jsonl, the node's data, and the dumps of its stacks
         verdict.json         the results
+        pytest.json          for a failed test, its build and its measured rate (`bench.runs.failed_test`)
         secrets.json         the secrets that the files above have by mistake, if any; reports and exports replace them
         report.html          all of the above as a page
         cluster.log, toxiproxy.log, prometheus.log, prometheus/
@@ -70,6 +71,7 @@ TIMELINE = "timeline.jsonl"
 TRACE = "nodes/{}/trace.jsonl"
 VERDICT = "verdict.json"
 SECRETS = "secrets.json"
+PYTEST = "pytest.json"
 REPORT = "report.html"
 LOG = "cluster.log"
 OUTPUT = "up.log"
@@ -227,7 +229,7 @@ class Recording:
                 self._searched_for = given
                 self._searched_bytes.clear()
             leaked = set(self._leaked)
-            for name in MANIFEST, CASE, HISTORY, TIMELINE, VERDICT, LOG:
+            for name in MANIFEST, CASE, HISTORY, TIMELINE, VERDICT, PYTEST, LOG:
                 with contextlib.suppress(FileNotFoundError), (self.folder / name).open("rb") as file:
                     file.seek(self._searched_bytes.get(name, 0))
                     while lines := file.readlines(MIB):
@@ -245,7 +247,7 @@ class Recording:
     def finish(self, results: CheckResults, digest: str | None = None) -> None:
         """Store the results, the evidence's checksums and a simulated run's event `digest`, and end the run."""
         self.end_writes()
-        _write_json(self.folder / VERDICT, results)
+        write_json(self.folder / VERDICT, results)
         self.store_secrets()
         ended_s = self._ended_s or time.monotonic()
         self._update_manifest(
@@ -270,7 +272,7 @@ class Recording:
 
     def _update_manifest(self, **changes: object) -> None:
         self.manifest = msgspec.structs.replace(self.manifest, **changes)
-        _write_json(self.folder / MANIFEST, self.manifest)
+        write_json(self.folder / MANIFEST, self.manifest)
 
 
 def _new_folder(runs: Path, manifest: Manifest) -> Path:
@@ -292,7 +294,7 @@ def _new_folder(runs: Path, manifest: Manifest) -> Path:
     return parent / name
 
 
-def _write_json(file: Path, value: object) -> None:
+def write_json(file: Path, value: object) -> None:
     write_atomically(file, msgspec.json.format(msgspec.json.encode(value), indent=2) + b"\n")
 
 
@@ -369,13 +371,13 @@ class StoredRun:
 
     def case(self) -> Case | None:
         file = self.folder / CASE
-        return _load(file, Case.from_json) if file.exists() else None
+        return load(file, Case.from_json) if file.exists() else None
 
     def results(self) -> CheckResults | None:
         """Return the results, or None if the run did not finish."""
         if self.manifest.ended is None:
             return None
-        return _load(self.folder / VERDICT, msgspec.json.Decoder(CheckResults).decode)
+        return load(self.folder / VERDICT, msgspec.json.Decoder(CheckResults).decode)
 
     def evidence(self) -> Evidence:
         """Return the run's history, timeline and traces.
@@ -413,7 +415,7 @@ class StoredRun:
     def secrets(self) -> Secrets:
         """Return the secrets that the bench was given, and that the run's files have."""
         file = self.folder / SECRETS
-        return Secrets(_load(file, lambda data: msgspec.convert(json.loads(data), list[str])) if file.exists() else ())
+        return Secrets(load(file, lambda data: msgspec.convert(json.loads(data), list[str])) if file.exists() else ())
 
     def history_records(self) -> list[HistoryRecord]:
         """Return the lines of the history as they are stored, with each attempt of a retried write."""
@@ -434,10 +436,11 @@ class StoredRun:
             # A last line without a newline is torn: its writer was killed, or the disk was full.
             return parse(content.split(b"\n")[:-1])
 
-        return _load(self.folder / name, verify_and_parse)
+        return load(self.folder / name, verify_and_parse)
 
 
-def _load(file: Path, parse: Callable[[bytes], T]) -> T:
+def load(file: Path, parse: Callable[[bytes], T]) -> T:
+    """Return the parsed content of one of a run's files. Raises UserError if it is unreadable or damaged."""
     try:
         # The evidence of a long run has any size, but a link to a device or a pipe may have no end.
         if file.exists() and not file.is_file():
@@ -501,15 +504,15 @@ def _manifest(content: bytes) -> Manifest:
 
 def read(folder: Path) -> StoredRun:
     """Return the run in this folder. Raises UserError if its manifest is missing, damaged or of another format."""
-    manifest = _load(folder / MANIFEST, _manifest)
+    manifest = load(folder / MANIFEST, _manifest)
     return StoredRun(folder, manifest.in_folder(folder) if manifest.is_export else manifest)
 
 
 def with_results(run: StoredRun, results: CheckResults) -> StoredRun:
     """Save check results for a run that was stored unchecked, and return the updated run. Raises OSError."""
-    _write_json(run.folder / VERDICT, results)
-    stored = _load(run.folder / MANIFEST, _manifest)
-    _write_json(run.folder / MANIFEST, msgspec.structs.replace(stored, verdict=combined(results.all)))
+    write_json(run.folder / VERDICT, results)
+    stored = load(run.folder / MANIFEST, _manifest)
+    write_json(run.folder / MANIFEST, msgspec.structs.replace(stored, verdict=combined(results.all)))
     return read(run.folder)
 
 
@@ -522,8 +525,8 @@ def write(
     files = {name: msgspec.json.Encoder().encode_lines(records) for name, records in lines.items()}
     checksums = {name: zlib.crc32(content) for name, content in files.items()}
     unpack(folder, files | ({CASE: case.to_json()} if case else {}))
-    _write_json(folder / VERDICT, CheckResults())
-    _write_json(folder / MANIFEST, msgspec.structs.replace(manifest, checksums=checksums))
+    write_json(folder / VERDICT, CheckResults())
+    write_json(folder / MANIFEST, msgspec.structs.replace(manifest, checksums=checksums))
     return read(folder)
 
 
@@ -585,7 +588,7 @@ class _Start(msgspec.Struct):
 def _latest_start_s(run: Path) -> float:
     """Return the latest Unix time at which a run, readable or not, may have begun. -inf if the path is no run."""
     with contextlib.suppress(OSError, *DECODE_ERRORS):
-        return _load(run / MANIFEST, msgspec.json.Decoder(_Start).decode).began.timestamp()
+        return load(run / MANIFEST, msgspec.json.Decoder(_Start).decode).began.timestamp()
     with contextlib.suppress(ValueError):
         second = datetime.strptime(run.name.partition("-")[0], STAMP).replace(tzinfo=UTC)
         return (second + timedelta(seconds=1)).timestamp()
@@ -640,7 +643,7 @@ def pack(run: Path, system: str, round_file: Path | None) -> dict[str, bytes]:
         (run / CASE).write_bytes(case.on(system).to_json())
     plan = msgspec.structs.replace(stored.manifest.plan, system=system)
     manifest = msgspec.structs.replace(stored.manifest, plan=plan, file=str(round_file) if round_file else None)
-    _write_json(run / MANIFEST, manifest)
+    write_json(run / MANIFEST, manifest)
     paths = [*run.glob("*"), *run.glob("nodes/*/*")]
     return {str(path.relative_to(run)): path.read_bytes() for path in paths if path.is_file()}
 

@@ -127,6 +127,11 @@ def drop_own_frames(error: BaseException) -> None:
         last_user_entry.tb_next = None
 
 
+def is_project_file(filename: str) -> bool:
+    """Return whether the file is the user's own, and neither the bench's nor a library's."""
+    return _is_user_file(filename) and not _is_library(filename)
+
+
 def _is_library(filename: str) -> bool:
     """Return whether the file is neither bench code nor user code. The bench may itself be in site-packages."""
     if filename.endswith(CYTHON_SUFFIXES):

@@ -20,6 +20,7 @@ from bench.core.verdict import CheckResult, combined, first_violation
 from bench.report.export.redaction import Redactor, map_texts, stored_secrets
 from bench.report.log_excerpts import headed_lines
 from bench.runs import checking, store
+from bench.runs.failed_test import PytestRecord, read_record, write_record
 from bench.runs.manifest import ROOT, Manifest, RunKind
 from bench.runs.store import CheckResults, RunState, StoredRun
 from bench.systems.spec import COMMAND, ESCAPES, NODE_ARGUMENTS, NODE_CONFIG, SystemSpec
@@ -45,6 +46,7 @@ class RunData(NamedTuple):
     log: list[LogLine]
     log_heads: list[str]
     """The node, the time and the level before each line of `log`."""
+    test: PytestRecord
 
     @classmethod
     def read(cls, run: StoredRun, case: Case | None) -> "RunData":
@@ -64,6 +66,7 @@ class RunData(NamedTuple):
             replace(evidence, history=(), timeline=tuple(map(_without_commands, evidence.timeline))),
             [line for _, line in headed],
             [head for head, _ in headed],
+            _without_project(read_record(run.folder)),
         )
 
     def redactor(self, run: StoredRun, given: Iterable[str], builds: Mapping[str, str]) -> Redactor:
@@ -119,6 +122,8 @@ class RunData(NamedTuple):
         copy = store.write(folder, self.manifest, self.case, self.history, self.evidence)
         lines = (f"{head}{line.message}\n" for head, line in zip(self.log_heads, self.log, strict=True))
         (folder / store.LOG).write_text("".join(lines), encoding="utf-8")
+        if self.test != PytestRecord():
+            write_record(folder, self.test)
         if not self.results.all:
             return
         rechecked = checking.recheck(store.with_results(copy, self.results))
@@ -128,6 +133,11 @@ class RunData(NamedTuple):
             raise UserError(f"cannot export {original.id}: {problem}; run it again with other passwords")
         offline = _in_new_words(self.results.offline, rechecked.offline)
         store.with_results(copy, structs.replace(self.results, offline=tuple(offline)))
+
+
+def _without_project(record: PytestRecord) -> PytestRecord:
+    """Leave out the names of the project's modules and runs, and the rates, which hold only for this machine."""
+    return PytestRecord(build=record.build and structs.replace(record.build, sources={}), tests=record.tests)
 
 
 def _outcome(results: CheckResults) -> object:
