@@ -18,8 +18,8 @@ FAILURES = {
 """For each file, one of its tests, and a part of that test's failure."""
 SHORTER_WAITS = """
 from functools import partialmethod
-from bench.cluster.cluster import Cluster
-Cluster.__init__ = partialmethod(Cluster.__init__, default_timeout_s=8)
+from bench.cluster.waits import Waits
+Waits.__init__ = partialmethod(Waits.__init__, default_timeout_s=8)
 """
 """One of the failures is a timeout. With the right profile, that wait takes about four seconds."""
 
