@@ -22,7 +22,7 @@ from bench.core.timeline import (
 from bench.core.verdict import Check, CheckResult, Verdict, Visibility
 from bench.runs.checking import check_all
 from bench.verdicts.table import BUILT_IN, checker_of, checks_of_run, find, name_of, table
-from bench.workloads import WORKLOADS
+from bench.workloads import VARIANTS, WORKLOADS
 from faults.errors import UserError
 from faults.kinds import Kill
 from faults.links import Link
@@ -55,7 +55,7 @@ def test_the_weaker_check_of_hits_replaces_the_stronger_one() -> None:
 
 
 def test_each_built_in_check_is_found_by_a_name_of_its_own() -> None:
-    for workload in WORKLOADS.values():
+    for workload in (*WORKLOADS.values(), *VARIANTS):
         for checker in table(workload.checkers):
             assert find(name_of(checker.check)) is checker.check
             assert checker_of(checker.check) == checker, "two records of one check differ"
