@@ -130,6 +130,7 @@ def _has_options(config: pytest.Config) -> bool:
 
 def _load(config: pytest.Config) -> Options:
     """Enable time limits and return the options. Raises pytest.UsageError for a wrong option."""
+    from bench.pytest_plugin.durations import DURATIONS, Durations
     from bench.pytest_plugin.options import OPTIONS, read
     from bench.pytest_plugin.time_limits import TIME_LIMITS, TimeLimits
 
@@ -142,6 +143,8 @@ def _load(config: pytest.Config) -> Options:
 
             config.stash[REPLAY] = Replay(config, failed)
             config.pluginmanager.register(config.stash[REPLAY])
+        config.stash[DURATIONS] = Durations()
+        config.pluginmanager.register(config.stash[DURATIONS])
     return config.stash[OPTIONS]
 
 
@@ -216,12 +219,13 @@ def run_steps(request: pytest.FixtureRequest, cluster_system: str | Path, cluste
 def _start(
     request: pytest.FixtureRequest, exits: ExitStack, system: str | Path, seed: int, /, *nodes: int, **overrides: Any
 ) -> Cluster:
+    from bench.pytest_plugin.durations import DURATIONS, Part
     from bench.pytest_plugin.runs import ClusterRun, SharedClusterRun, as_test_outcome
     from bench.pytest_plugin.time_limits import TIME_LIMITS
 
     arguments = _cluster_arguments(request, system, seed, *nodes, **overrides)
     run_class = SharedClusterRun if isinstance(request.node, pytest.Module) else ClusterRun
-    with as_test_outcome():
+    with as_test_outcome(), request.config.stash[DURATIONS].timing(Part.START):
         run = exits.enter_context(run_class(request.node, **arguments).started())
     runs = request.node.stash.setdefault(RUNS, [])
     runs.append(run)
@@ -337,8 +341,11 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
     if not test_has_ended:
         return
     for run in _runs_of(item):
+        from bench.pytest_plugin.durations import DURATIONS
+
         check = partial(run.after_test, item, error)
         checked = pytest.CallInfo.from_call(check, call.when, reraise=(KeyboardInterrupt, pytest.exit.Exception))
+        item.config.stash[DURATIONS].add_checks(call, checked)
         has_failed = call.excinfo is not None and call.excinfo.value is not error
         if checked.excinfo and not (has_failed and checked.excinfo.errisinstance(pytest.skip.Exception)):
             call.excinfo = checked.excinfo
@@ -349,7 +356,9 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
         drop_own_frames(error)
 
 
+@pytest.hookimpl(trylast=True)  # After pytest's --durations, which must still see the calls of late skips.
 def pytest_terminal_summary(terminalreporter: Any) -> None:
+    _print_time_split(terminalreporter)
     _uncount_late_skips(terminalreporter.stats)
     _print_skip_reasons(terminalreporter)
     reports = (report for group in terminalreporter.stats.values() for report in group)
@@ -367,6 +376,17 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
 
         with Path(file).open("a", encoding="utf-8") as summary:
             summary.write(summary_table(checked))
+
+
+def _print_time_split(terminalreporter: Any) -> None:
+    if terminalreporter.config.getoption("durations") is None:
+        return
+    reports = (report for group in terminalreporter.stats.values() for report in group)
+    timed = [report for report in reports if hasattr(report, "cluster_seconds")]
+    if any("cluster" in report.keywords for report in timed):
+        from bench.pytest_plugin.durations import summary_line
+
+        terminalreporter.line(summary_line([report.cluster_seconds for report in timed]))
 
 
 def _uncount_late_skips(stats: dict[str, list[Any]]) -> None:
