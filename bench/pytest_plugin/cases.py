@@ -17,6 +17,7 @@ from bench.core.steps import Steps
 from bench.core.verdict import Verdict, count_waivers
 from bench.core.violation import StoredViolation
 from bench.pytest_plugin import reporting, runs
+from bench.pytest_plugin.durations import DURATIONS
 from bench.pytest_plugin.options import OPTIONS
 from bench.pytest_plugin.time_limits import uncaptured
 from bench.runs import case_file
@@ -229,6 +230,7 @@ def _run_once(item: pytest.Item, backend: str, numbers: Iterator[int], case: Cas
             until=partial(find_in, wanted=case.violation) if case.violation else None,
             **options,
         )
+    config.stash[DURATIONS].add_run(run)
     runs.exit_if_terminated(keep_cluster, run)
     return run
 

@@ -11,6 +11,8 @@ from enum import StrEnum
 
 import pytest
 
+from bench.runs.outcomes import Phase
+from bench.runs.result import Run
 from faults.unpatched import time
 
 
@@ -22,6 +24,7 @@ class Part(StrEnum):
 
 
 PYTEST_PHASES = {"setup": Part.START, "call": Part.BODY, "teardown": Part.TEARDOWN}
+RUN_PHASES = {Phase.START: Part.START, Phase.TEST: Part.BODY, Phase.RECOVERY: Part.RECOVERY, Phase.STOP: Part.TEARDOWN}
 
 
 class Durations:
@@ -32,23 +35,29 @@ class Durations:
         self._moved: defaultdict[str, list[tuple[Part, float]]] = defaultdict(list)
         self._unreported: list[tuple[Part, float]] = []
 
-    def move(self, part: Part, seconds: float) -> None:
+    def _move(self, part: Part, seconds: float) -> None:
         """Count these seconds of the current setup, call or teardown as `part`."""
         self._unreported.append((part, seconds))
 
     @contextmanager
     def timing(self, part: Part) -> Iterator[None]:
+        """Count the block as `part`, whether it runs in a fixture or in a test's body."""
         began_s = time.monotonic()
         try:
             yield
         finally:
-            self.move(part, time.monotonic() - began_s)
+            self._move(part, time.monotonic() - began_s)
 
     def add_checks(self, call: pytest.CallInfo[None], checks: pytest.CallInfo[None]) -> None:
         """Extend `call` by the recovery phase and the checks that followed it, so that all of pytest's times agree."""
         call.duration += checks.duration
         call.stop = checks.stop
-        self.move(Part.RECOVERY, checks.duration)
+        self._move(Part.RECOVERY, checks.duration)
+
+    def add_run(self, run: Run) -> None:
+        """Split the time of a whole run inside a test, as by `run_rounds`."""
+        for phase, seconds in run.phases_s.items():
+            self._move(RUN_PHASES[phase], seconds)
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(self) -> Generator[None, pytest.TestReport, pytest.TestReport]:
@@ -64,11 +73,11 @@ class Durations:
 
     def _split(self) -> dict[str, float]:
         split = {part.value: 0.0 for part in Part}
-        for phase, rest_s in self._phases_s.items():
+        for phase, phase_s in self._phases_s.items():
             for part, seconds in self._moved[phase]:
                 split[part] += seconds
             moved_s = sum(seconds for _, seconds in self._moved[phase])
-            split[PYTEST_PHASES[phase]] += max(0.0, rest_s - moved_s)
+            split[PYTEST_PHASES[phase]] += max(0.0, phase_s - moved_s)
         return split
 
 

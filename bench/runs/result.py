@@ -1,6 +1,6 @@
 """The result of a run that has ended."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Self
@@ -11,6 +11,7 @@ from bench.core.case import Case
 from bench.core.coverage import Coverage
 from bench.core.verdict import CheckResult, Verdict, by_precedence, combined
 from bench.runs import store
+from bench.runs.outcomes import Phase
 from faults.errors import UserError
 
 
@@ -26,6 +27,8 @@ class Run:
     coverage: Coverage = field(default_factory=Coverage, compare=False)
     missed: str | None = None
     """Why the run did not meet the precondition of its `RunSpec`, if so."""
+    phases_s: Mapping[Phase, float] = field(default_factory=dict, compare=False)
+    """The real seconds of each phase, with the final checks as part of the recovery. They are not stored."""
 
     @classmethod
     def of_stored(cls, stored: store.StoredRun) -> Self:

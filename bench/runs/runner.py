@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import replace
@@ -57,6 +58,7 @@ from bench.workloads.key_value.durability import acknowledged_writes_survive, co
 from faults.errors import DISK_FULL_ERRNOS, UserError
 from faults.install.download import find_server
 from faults.processes.signals import preserving_interrupt
+from faults.unpatched import time
 
 if TYPE_CHECKING:
     from bench.backends.simulated.backend import SimulatedCluster
@@ -165,6 +167,7 @@ class Session:
         """The outcome of each test, and of each error in another phase. Tests can share a cluster."""
         self._checks = checking.RepeatedChecks(spec.checks)
         self._checked_outcomes = 0
+        self._phases_s = defaultdict[Phase, float](float)
         self.checked_until_s = 0.0
         """The time at which the last test was checked, and so the next one began."""
         self.has_ended = False
@@ -219,7 +222,7 @@ class Session:
         wait_factor = self._cluster.plan.settings.wait_factor
         limit_s = self._spec.limit_s if phase is Phase.TEST else LIMITS_S[phase] * wait_factor
         try:
-            with time_limit(limit_s):
+            with self._timing(phase), time_limit(limit_s):
                 yield
         except BaseException as error:
             is_out_of_memory = isinstance(error, MemoryError) and not is_raised_by_user(error)
@@ -228,6 +231,14 @@ class Session:
             outcome = self._add_error(error, phase)
             if phase is Phase.START:
                 self._start_error = UserError(outcome.reason) if isinstance(error, TimeLimitError) else error
+
+    @contextmanager
+    def _timing(self, phase: Phase) -> Iterator[None]:
+        began_s = time.monotonic()
+        try:
+            yield
+        finally:
+            self._phases_s[phase] += time.monotonic() - began_s
 
     def _add_error(self, error: BaseException, phase: Phase) -> CheckResult:
         outcome = classify(error, phase, self._cluster, self._spec.manifest)
@@ -482,14 +493,15 @@ class Session:
         coverage = Coverage()
         missed = None
         if not self._skipped and recording.stored.evidence_bytes <= self._spec.max_checked_bytes:
-            evidence = recording.evidence()
-            results = self._check(evidence)
+            with self._timing(Phase.RECOVERY):
+                evidence = recording.evidence()
+                results = self._check(evidence)
             coverage = _coverage(self._spec, results, evidence)
             missed = why_unmet(self._spec.precondition, evidence) if self._spec.precondition else None
         recording.finish(results, self._digest)
         self.results = results.all
         seconds = recording.manifest.seconds or 0.0
-        self.run = Run(recording.folder, results.all, seconds, self._digest, coverage, missed)
+        self.run = Run(recording.folder, results.all, seconds, self._digest, coverage, missed, self._phases_s)
 
     def _check(self, evidence: Evidence) -> CheckResults:
         if self._checked_outcomes:

@@ -55,6 +55,7 @@ TESTS = {
         "    def test_it(self): body(self.cluster)",
         [10, 20, 30, 40],
     ),
+    "steps": ("pytestmark = []\ndef test_it(run_steps): run_steps(body)", [10, 20, 30, 40]),
     "failed setup": (
         "@pytest.fixture\ndef broken(cluster): body(cluster); assert False\ndef test_it(broken): pass",
         [30, 0, 30, 40],
