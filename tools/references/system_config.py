@@ -36,6 +36,7 @@ TABLES = {
     "NodeAction": "Action",
     "LeaderAction": "Leader query",
     "StatusAction": "Status query",
+    "NodeList": "Node list",
     "Role": "Role",
     "TlsTable": "Certificates",
     "Expected": "Expected event",
@@ -61,9 +62,10 @@ These fields are available in commands, `files`, `env` and actions:
 | `{peers}` | The addresses of the other members, as one argument with commas. |
 | `{members}` | The same, but with this node. A node that has yet to join is not a member. |
 | `{peers...}`, `{members...}` | The same addresses as separate arguments. |
+| `{peers.http}`, `{members.http}`, `{peers.http...}` | The same nodes in the format of the [list](#node-list) `[lists.http]`. |
 | `{nodes}`, `{size}` | The members' names with commas, and their number. |
 | `{members:server}` | Any of these lists, or `{size}`, for one role only. |
-| `{each:TEXT}`, `{each server:TEXT}` | TEXT once for each member, or for each node of a role, with that node's fields. It gives lines in a file, and arguments in a command. |
+| `{each:TEXT}`, `{each server:TEXT}` | TEXT once for each member, or for each node of a role, with that node's fields. It gives lines in a file, and separate arguments in a command. For one argument, use a [list](#node-list). |
 | `{bootstrap}` | `true` on the first member unless its data was wiped, and `false` otherwise. |
 | `{settings.heartbeat_timeout_ms}`, `{settings.snapshot_threshold}` | Any field of the run's [settings](api.md#settings) or [node settings](api.md#nodesettings), for a program that should follow `--profile` and the search. |
 | `{python}` | The Python interpreter that runs the bench. |

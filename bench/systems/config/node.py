@@ -62,25 +62,34 @@ def template_fields(
 ) -> dict[str, str]:
     """Return the values of all ``{fields}`` in the node's templates. Lists such as ``{peers}`` cover only `members`."""
     roles = config.node_roles
-    fields = {**common, **node_fields(node, peers)}
-    for name, peer in peers.items():
-        fields |= {f"{field}:{name}": value for field, value in node_fields(peer, peers).items()}
+    by_node = {name: node_fields(peer, peers) for name, peer in peers.items()}
+    of_cluster = dict(common)
+    for name, own in by_node.items():
+        of_cluster |= {f"{field}:{name}": value for field, value in own.items()}
     groups = {"": members}
     for role in config.roles:
         groups[f":{role}"] = [member for member in members if roles.get(member) == role]
-
-    def list_item(name: str) -> str:
-        template = config.for_node(name).each or str(peers[name].peer)
-        return fill(template, fields | node_fields(peers[name], peers))
-
     for suffix, group in groups.items():
-        fields[f"nodes{suffix}"] = ",".join(group)
-        fields[f"size{suffix}"] = str(len(group))
-        others = [name for name in group if name != node.name]
-        for field, names in (("members", group), ("peers", others)):
-            items = [list_item(name) for name in names]
-            fields[f"{field}{suffix}"] = config.separator.join(items)
-            fields[f"{field}...{suffix}"] = " ".join(items)
+        of_cluster[f"nodes{suffix}"] = ",".join(group)
+        of_cluster[f"size{suffix}"] = str(len(group))
+    fields = of_cluster | node_fields(node, peers)
+
+    def add_list(list_name: str, items: Mapping[str, str], separator: str) -> None:
+        for suffix, group in groups.items():
+            listed = [name for name in group if name in items]
+            others = [name for name in listed if name != node.name]
+            for field, names in (("members", listed), ("peers", others)):
+                texts = [items[name] for name in names]
+                fields[f"{field}{list_name}{suffix}"] = separator.join(texts)
+                fields[f"{field}{list_name}...{suffix}"] = " ".join(texts)
+
+    templates = {name: config.for_node(name).each or str(peers[name].peer) for name in members}
+    add_list("", {name: fill(templates[name], fields | by_node[name]) for name in members}, config.separator)
+    for list_name, table in config.lists.items():
+        needed = {field for field in fields_in(table.each) - of_cluster.keys() if ":" not in field}
+        with_ports = [name for name in members if needed <= by_node[name].keys()]
+        items = {name: fill(table.each, of_cluster | by_node[name]) for name in with_ports}
+        add_list(f".{list_name}", items, table.separator)
     return fields
 
 
@@ -382,7 +391,8 @@ class ConfiguredNode(ProgramProcess):
     def is_given_port(self, port: str) -> bool:
         """Return whether the config passes the port to the node: as a field in its command, environment or files."""
         config = self.config
-        templates = (config.command, config.prepare, config.env, config.files, config.each)
+        formats = [config.each, *(table.each for table in config.lists.values())]
+        templates = (config.command, config.prepare, config.env, config.files, formats)
         return any(field.removesuffix(".port") in _field_names(config, port) for field in fields_in(templates))
 
     def close_idle_connections(self) -> None:

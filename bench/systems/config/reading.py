@@ -99,6 +99,8 @@ def _choices(location: str, problem: str) -> str:
         return "; list the exits, log lines and outages that are by design in expected, above the first [table]"
     if re.fullmatch(r"expected.*\.(exit|outage)", location):
         return '; give a number without quotes, or exit = "hang", or outage = "any"'
+    if location in ("each", "separator"):
+        return "; for a second list of the nodes, add [lists.NAME] with its own each and separator"
     kind = _type_at(location)
     if isinstance(kind, inspect.LiteralType):
         return f"; the values are {', '.join(map(repr, kind.values))}"

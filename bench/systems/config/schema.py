@@ -196,6 +196,16 @@ class TlsTable(_Table, frozen=True, kw_only=True):
     """The private key of the client certificate, unless `cert` has that too."""
 
 
+class NodeList(_Table, frozen=True, kw_only=True):
+    """A further list of the nodes, for a program that needs their addresses in several formats."""
+
+    each: str
+    """How one node appears in this list, as in `"{node}={client}"`. The list leaves out a node whose role lacks one of
+    these ports."""
+    separator: str = ","
+    """The text between two nodes in this list."""
+
+
 CommandLine = str | Annotated[list[str], msgspec.Meta(min_length=1)]
 PortUses = dict[Word, Literal["clients", "peers", "clients and peers", "peers over udp", "helpers"]]
 
@@ -267,6 +277,9 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
     as the address of its first port for peers."""
     separator: str = ","
     """The text between two nodes in `{peers}` and `{members}`."""
+    lists: dict[Word, NodeList] = {}
+    """Further lists of the nodes, each with its own format. The table `[lists.http]` gives the fields `{peers.http}`
+    and `{members.http}`."""
     timeout_scale: TimeoutScale | None = None
     """The multiplier for all deadlines and waits, for a slow system. It does not extend the timeout of a request.
     `--timeout-scale` overrides it."""
@@ -448,6 +461,12 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
         """The command lines that start nodes: the top-level `command` if set, otherwise those of all `roles`."""
         given = [self.command] if self.command else [role.command for role in self.roles.values()]
         return [line for command in given for line in as_list(command)] or [""]
+
+    @property
+    def list_fields(self) -> list[str]:
+        """The template fields that list several nodes, including those of `lists`."""
+        named = [f"{group}.{name}" for name in self.lists for group in ("peers", "members")]
+        return [*LISTS, *named, *(f"{field}..." for field in named)]
 
     @property
     def scheme(self) -> str:

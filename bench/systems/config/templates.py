@@ -21,7 +21,7 @@ FIELD = re.compile(rf"\{{({NAME}|\{{{NAME}\}})\}}")
 """``{name}``, or the escaped ``{{name}}``. The group lacks the outer braces."""
 EACH = re.compile(r"\{each(?: (\w+))?:((?:[^{}]|\{(?:[^{}]|\{[^{}]*\})*\})*)\}")
 """``{each ROLE:TEXT}``. The groups are the optional role, and the text, which may nest braces two deep."""
-ARGUMENT_LIST = re.compile(r"\{(\w+\.\.\.(?::\w+)?)\}")
+ARGUMENT_LIST = re.compile(r"\{(\w+(?:\.\w+)?\.\.\.(?::\w+)?)\}")
 """A field such as ``{peers...}``, which gives several arguments of a command."""
 HEARTBEATS_PER_TIMEOUT = 10
 """The usual ratio of a Raft election timeout to the interval of heartbeats, as in etcd's defaults."""

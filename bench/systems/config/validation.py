@@ -1,5 +1,6 @@
 """The rules for a system config that the types of its keys cannot express, such as which fields a key may use."""
 
+import re
 import shlex
 from collections.abc import Iterable, Iterator
 from difflib import get_close_matches
@@ -20,6 +21,8 @@ from faults.kinds.base import ANY, ROLES
 
 FIELDS = ("node", "n", "ordinal", "role", "size", "data", "folder", "shared", "release", "python", "bootstrap")
 """A node's template fields, besides its addresses and the options. docs/reference/system-config.md has them."""
+NAMED_LIST = re.compile(r"(?:peers|members)\.(\w+)(?:\.\.\.)?")
+"""A field such as ``peers.http``. The group is the name of its list."""
 PLACEHOLDER = "TODO: "
 """The beginning of a value that `init` leaves to the user. The rest says what to write."""
 Problems = Iterator[tuple[str, str]]
@@ -55,13 +58,14 @@ class ValidatedConfig(SystemConfig, frozen=True, kw_only=True):
     def _fields_by_key(self) -> dict[str, list[str]]:
         """Return the ``{fields}`` that each config key may use, such as "key" and "value" for "put"."""
         own = self._node_fields()
+        lists = self.list_fields
         keys_of_nodes = ("arguments", "config", "prepare", "join_arguments", "env", "files", "operations", *ACTIONS)
         return {
-            **{key: [*own, *LISTS] for key in keys_of_nodes},
-            **{key: [*own, *LISTS, "arguments..."] for key in ("command", "roles")},
+            **{key: [*own, *lists] for key in keys_of_nodes},
+            **{key: [*own, *lists, "arguments..."] for key in ("command", "roles")},
             "helpers": ["shared", "release", "python", *self.options, *_addresses(self.helper_ports)],
-            **{key: [*own, *LISTS, "key"] for key in ("leader", "transfer")},
-            **dict.fromkeys(("each", "tls", "log.files"), own),
+            **{key: [*own, *lists, "key"] for key in ("leader", "transfer")},
+            **dict.fromkeys(("each", "lists", "tls", "log.files"), own),
             "install": ["version", "release", "python", "conda", "go", "mvn"],
             **{key: ["release", "python", *self.options] for key in ("probe", "version")},
             **{key: list(self.options) for key in GUARANTEES},
@@ -87,9 +91,11 @@ class ValidatedConfig(SystemConfig, frozen=True, kw_only=True):
                 if "node" in names:
                     valid.extend(settings_fields(Settings()))
                 name, _, role = field.partition(":")
-                if name in (*LISTS, "size") and role not in ("", *self.roles):
+                if name in (*self.list_fields, "size") and role not in ("", *self.roles):
                     yield location, f"there is no role `{role}`; there are {', '.join(self.roles) or 'none'}"
                 if name not in valid:
+                    if "peers" in valid and (named := NAMED_LIST.fullmatch(name)):
+                        yield location, self._unknown_list(field, named[1])
                     suggestions = get_close_matches(field, valid) or names
                     choices = ", ".join(f"{{{suggestion}}}" for suggestion in suggestions)
                     yield location, f"there is no field {{{field}}}; try {choices}, or double literal braces"
@@ -98,6 +104,12 @@ class ValidatedConfig(SystemConfig, frozen=True, kw_only=True):
             for name in getattr(self, table):
                 if all_fields.count(name) > 1:
                     yield f"{table}.{name}", f"there is already a field {name}; choose another name"
+
+    def _unknown_list(self, field: str, name: str) -> str:
+        advice = f'add [lists.{name}] with each = "...", the text for one node'
+        for similar in get_close_matches(name, self.lists, n=1):
+            advice = f"try {{{field.replace(f'.{name}', f'.{similar}', 1)}}}"
+        return f"there is no list for {{{field}}}; {advice}"
 
     def _command_problems(self) -> Problems:
         optional = {f"{name}.command": action.command for name, action in self.actions.items()}
