@@ -6,6 +6,7 @@
 * `live`: each command must print the lines below it, with a cluster of three running.
 * `tutorial`: shell commands in a copy of docs/tutorials/quorumdb. The `outline` of their output must match.
 * `pytest`: a pytest command on the page's files, whose output must match as for `run`.
+* `upgrade`: a pytest command on two builds of the README's database, whose output must match as for `run`.
 * `checkup`: the steps that `doctor` shows for the tutorial's store (tests/live/commands/test_checkup.py).
 """
 

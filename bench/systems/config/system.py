@@ -24,7 +24,7 @@ from bench.systems.config.diagnosis import Diagnosis
 from bench.systems.config.functions import CallError, FunctionConnection
 from bench.systems.config.http import ConfiguredConnection, curl_command
 from bench.systems.config.node import ConfiguredNode, PrepareError, node_fields, template_fields, update_config_file
-from bench.systems.config.releases import Release, build_argv, inherited_environment
+from bench.systems.config.releases import build_argv, inherited_environment
 from bench.systems.config.status import StatusReader
 from bench.systems.config.templates import Fields, fill, fill_command, settings_fields
 from bench.systems.config.tls import Tls
@@ -61,7 +61,7 @@ class ConfiguredSystem(System):
         self._is_initialised = False
         self._nodes: dict[str, ConfiguredNode] = {}
         self._peers: dict[str, NodePlan] = {}
-        self._releases: dict[str, Release] = {}
+        self._versions: dict[str, Definition] = {}
         """The version of each node's latest start."""
         self._statuses = StatusReader(definition, self._peers, self._nodes)
 
@@ -94,14 +94,16 @@ class ConfiguredSystem(System):
         if self.definition.joins_before_start and not bootstrap:
             first = f"{first} {self._config.join_arguments}"
             members = self._members_with(node)
-        config = replace(self._config.for_node(node.name), command=[first, *others])
+        config = replace(version.config.for_node(node.name), command=[first, *others])
         fields = self._fields(node, members, bootstrap=bootstrap)
-        previous_release = self._releases.get(node.name, version.release)
-        self._releases[node.name] = version.release
-        previous_fields = {**fields, **previous_release.fields}
+        previous = self._versions.get(node.name, version)
+        self._versions[node.name] = version
+        previous_fields = {**fields, **previous.release.fields}
+        previous_files = previous.config.for_node(node.name).files
         try:
             for name, text in config.files.items():
-                update_config_file(node.folder, name, old=fill(text, previous_fields), new=fill(text, fields))
+                old = fill(previous_files.get(name, text), previous_fields)
+                update_config_file(node.folder, name, old=old, new=fill(text, fields))
             running = ConfiguredNode(self.definition, config, node, fields, stream, self.traffic, timeout_s)
         except PrepareError as error:
             raise self.definition.error_at("prepare", str(error)) from None
@@ -180,7 +182,7 @@ class ConfiguredSystem(System):
     def launch_settings(self, node: NodePlan) -> NodeLaunch:
         version = self._version_of(node)
         fields = self._fields(node)
-        config = self._config.for_node(node.name)
+        config = version.config.for_node(node.name)
         commands = [build_argv(command, version.folder, fields) for command in version.commands_of(node.name)]
         variables = {f"${name}": text for name, text in config.env.items() if name != "PATH"}
         texts = {name: fill(text, fields) for name, text in (variables | config.files).items()}

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from bench.backends.live.waiting import wait_until
-from tests.docs import PAGES, ROOT, apply_diff, commands, missing_lines, outline, pages_with, write_files
+from tests.docs import PAGES, ROOT, apply_diff, commands, differences, missing_lines, outline, pages_with, write_files
 from tests.forked import run_pytest
 from tests.live.clusters import TOYS
 from tests.live.terminal import Terminal, terminal_in
@@ -62,6 +62,23 @@ def test_the_documented_tests_pass_on_the_readmes_database_and_none_is_skipped(t
     output = run_pytest(tmp_path, *programs, "--cluster-system", "mydb.toml").stdout
 
     assert re.match(r"\d+ passed in ", output.splitlines()[-1]), output
+
+
+@pytest.mark.usefixtures("toxiproxy", "interceptor")
+def test_the_rolling_upgrade_passes_with_a_flag_that_only_the_new_version_takes(tmp_path: Path) -> None:
+    page = "docs/guides/your-database.md"
+    write_files("README.md", tmp_path)
+    write_files(page, tmp_path)
+    old = f"#!{sys.executable}\n{(TOYS / 'mydb.py').read_text()}"
+    for version, program in ("v1", old), ("v2", old.replace('"--data"', '"--data", "--format"')):
+        folder = shutil.copytree(ROOT / "docs/tutorials/quorumdb", tmp_path / version)
+        (folder / "mydb").write_text(program)
+        (folder / "mydb").chmod(0o755)
+    (((_, *arguments), shown),) = commands(page, "upgrade")
+
+    output = run_pytest(tmp_path, *arguments, "--verbosity=0").stdout
+
+    assert differences(shown, output) == [], output
 
 
 def run_shell_command(terminal: Terminal, command: str) -> str:

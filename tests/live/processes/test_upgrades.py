@@ -88,10 +88,14 @@ OPTION = 'command = "{python} -S old/server.py {client.port}"\noptions = { v = "
 
 
 @pytest.mark.usefixtures("releases")
-def test_files_follow_the_version(tmp_path: Path) -> None:
-    result = upgrade(tmp_path, OPTION + 'files = { conf = "format {v}" }', ("v=1", "v=2"))
+@pytest.mark.parametrize(
+    ("versions", "content"),
+    [(("v=1", "v=2"), "format 2"), (("node-config=old", "node-config=new"), "format 1\nnew\n")],
+)
+def test_files_follow_the_version(versions: tuple[str, str], content: str, tmp_path: Path) -> None:
+    result = upgrade(tmp_path, OPTION + 'files = { conf = "format {v}" }', versions)
     assert result.verdict is Verdict.VALID, result.reason
-    assert [file.read_text() for file in (tmp_path / "runs").rglob("conf")] == ["format 2"]
+    assert [file.read_text() for file in (tmp_path / "runs").rglob("conf")] == [content]
 
 
 @pytest.mark.usefixtures("releases")
