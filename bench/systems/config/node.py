@@ -168,10 +168,13 @@ class ConfiguredNode(ProgramProcess):
         env = {name: fill(value, fields) for name, value in config.env.items()}
         self._env = inherited_environment(config, fields) | env
         commands = [build_argv(command, folder, fields) for command in config.commands]
+        self.arguments = commands[0][1:]
+        """The arguments of the node's first program."""
         argv = commands[0] if len(commands) == 1 else launcher.command_for(commands)
         self._prepare(prepare_timeout_s)
         literal = {name: glob.escape(value) for name, value in fields.items()}
         logs = [fill(pattern, literal) for pattern in config.log.files]
+        self._log_wildcards = logs
         super().__init__(
             argv,
             name=plan.name,
@@ -206,6 +209,14 @@ class ConfiguredNode(ProgramProcess):
                 else:
                     self.plan.data.unlink()
                 raise PrepareError(f"`prepare` failed on {self.plan.name}: {error}") from error
+
+    def logs_and_config_files(self) -> list[Path]:
+        """Return the node's files that the system config names in `log.files` and `files`."""
+        folder = self.plan.folder
+        names = list(self.config.files)
+        for wildcard in self._log_wildcards:
+            names += glob.glob(wildcard, root_dir=folder, recursive=True)  # noqa: PTH207
+        return [folder / name for name in names]
 
     # Actions
 

@@ -217,6 +217,11 @@ class ConfiguredSystem(System):
             raise NoStacksError(f"the action `stacks` failed: {error}; correct it") from error
         return text.decode(errors="replace") if isinstance(text, bytes) else str(text)
 
+    @property
+    def started_nodes(self) -> Mapping[str, ConfiguredNode]:
+        """The latest process of each node that has started."""
+        return self._nodes
+
     def is_ready(self, node: NodePlan) -> bool:
         return node.name in self._nodes and self._nodes[node.name].is_ready()
 

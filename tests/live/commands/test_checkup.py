@@ -201,9 +201,7 @@ def mistake(name: str, old: str, new: str, step: str, *shown: str, is_long: bool
         mistake("one_key", 'path = "/{key}"', 'path = "/key"', "reads", "the value of another key"),
         mistake("separate_clusters", " {peers...}", " {client}", "reads", "n2 returned no value", "one cluster"),
         mistake("leader_path", "# [leader]", '[leader]\npath = "/x"\nname = "who"', "finds the leader", "`who`"),
-        mistake(
-            "data_elsewhere", "{client.port} {data}", "{client.port} {folder}", "keeps its data in {data}", "newer"
-        ),
+        mistake("data_elsewhere", "{client.port} {data}", "{client.port} {folder}", "uses {data}", "state outside"),
     ],
 )
 def test_a_wrong_config_fails_at_its_step(
@@ -217,6 +215,81 @@ def test_a_wrong_config_fails_at_its_step(
 
     assert steps_in(output)[-1] == ("FAILED", step), output
     assert [text for text in shown if text not in output] == [], output
+
+
+IN_ONE_FOLDER = {"{client.port} {data}": "{client.port} ."}
+NO_SYNC = {"os.fsync(self.log.fileno())": "pass"}
+SIDE_FILES = {
+    "    replica = Replica(": """    import tempfile
+    access_log = open("access.log", "a", buffering=1)
+    with open(f"{port}.pid", "w") as pid_file:
+        os.fsync(pid_file.fileno())
+    replica = Replica(""",
+    "    def do_PUT(self):": """    def do_PUT(self):
+        print("PUT", self.path, file=access_log)
+        with tempfile.NamedTemporaryFile() as temporary:
+            os.fsync(temporary.fileno())""",
+}
+"""The edits that make the tutorial's store write a shared log, a pid file and temporary files."""
+LATE = {"self.log.flush()": "pass"}
+SYNCED_LOG = {"file=access_log)": "file=access_log); os.fsync(access_log.fileno())"}
+
+
+def test_nodes_in_one_folder_are_named_before_any_read(project: Project) -> None:
+    project.run("bench init")
+    project.edit("mydb.toml", QUORUMDB | IN_ONE_FOLDER)
+    output = project.run("bench doctor --system mydb.toml", status=1)
+    assert steps_in(output) == [("ok", "starts"), ("ok", "writes"), ("FAILED", "uses {data}")], output
+    assert "n1, n2 and n3 keep their state in one folder outside {data}" in output
+    assert "n1, n2 and n3 write the same file," in output
+    assert re.search(r"the arguments of n1: quorumdb.py \d+ \. 127", output)
+
+
+@pytest.mark.parametrize("mode", ["ab", "wb", "xb"], ids=["survives", "is lost", "exits"])
+def test_files_in_place_of_an_empty_data_folder_explain_another_failure(project: Project, mode: str) -> None:
+    project.run("bench init")
+    project.edit("mydb.toml", QUORUMDB | IN_ONE_FOLDER)
+    project.edit("quorumdb.py", {'open("ab")': f'open("{mode}")'} | ({} if mode == "xb" else NO_SYNC))
+    output = project.run("bench doctor --system mydb.toml", status=1)
+    assert steps_in(output)[-1] == ("FAILED", "starts" if mode == "xb" else "restarts"), output
+    assert re.search(r"every {data} is empty, but\n.* write", output), output
+    assert "INVALID" not in output
+
+
+def test_a_failure_names_a_shared_file_even_if_the_data_folders_change_too(project: Project) -> None:
+    project.run("bench init")
+    project.edit("mydb.toml", QUORUMDB | IN_ONE_FOLDER | {"\nports =": '\nenv.DATA = "{data}"\nports ='})
+    also_in_data = 'self.log.flush(); Path(os.environ["DATA"], "last").write_text(str(entry))'
+    project.edit("quorumdb.py", {"self.log.flush()": also_in_data})
+    output = project.run("bench doctor --system mydb.toml", status=1)
+    assert "outside {data}, n1, n2 and n3 write the same file" in output
+
+
+@pytest.mark.parametrize(
+    ("edits", "keys", "state"),
+    [
+        pytest.param(SYNCED_LOG, "", "ok", id="at once"),
+        pytest.param(LATE, "", "skipped", id="later"),
+        pytest.param(LATE | SYNCED_LOG, 'log.files = ["{release}/*.log"]', "skipped", id="later, with a synced log"),
+        pytest.param({'(folder / "log")': "Path(os.devnull)"} | NO_SYNC, "", "skipped", id="never"),
+    ],
+)
+def test_logs_pid_files_and_temporary_files_may_be_anywhere(
+    project: Project, edits: dict[str, str], keys: str, state: str
+) -> None:
+    project.run("bench init")
+    project.edit("mydb.toml", QUORUMDB | {"\nports =": f"\n{keys}\nports ="})
+    project.edit("quorumdb.py", SIDE_FILES | edits)
+
+    def stop_after_the_step(result: StepResult) -> None:
+        if result.step == "uses {data}":
+            raise RuntimeError(result.state)
+
+    system = SystemSpec.parse(str(project.folder / "mydb.toml"))
+    with pytest.raises(RuntimeError, match=state):
+        check_up(
+            system, runs=project.folder / "runs", timeout_scale=None, on_progress=print, on_result=stop_after_the_step
+        )
 
 
 @pytest.mark.long

@@ -1,5 +1,6 @@
 """The steps with which `doctor --system` tests a system config on a new cluster."""
 
+import shlex
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
@@ -10,6 +11,7 @@ from bench.backends.live.backend import LiveCluster
 from bench.backends.live.log import LAST_LINES
 from bench.backends.live.startup import await_formed
 from bench.cluster.recovery.phase import RecoveryPhase
+from bench.commands.doctor.checkup.data_folders import DataFolders, describe, shared_folder
 from bench.commands.doctor.checkup.keys import KeyProbe
 from bench.commands.doctor.checkup.results import StepError, StepResult
 from bench.core.case import Case
@@ -101,7 +103,7 @@ def check_up(
         outcome = session.end_test(failure)
     notes = [f"{record.interface}: {record.effect}" for record in select(cluster.timeline, UntrackedSyscall)]
     replay = None
-    other = None if result.violation else first_violation(session.results)
+    other = None if result.violation or steps.has_misplaced_state else first_violation(session.results)
     found = result.violation or other
     if failure and steps.executed and found:
         on_progress("replaying these steps on a new cluster")
@@ -158,6 +160,9 @@ class _Steps:
         self._copied_value: str | None = None
         """The key's value when the disks were backed up, or None before that."""
         self._has_load_changed_files = False
+        self._folders = DataFolders(self._backend, system)
+        self.has_misplaced_state = False
+        """Whether files outside {data} explain the failed step, so that a violation is not the system's bug."""
         self.replica_advice: str | None = None
         cluster.timeline.listeners.append(self._on_record)
 
@@ -174,7 +179,9 @@ class _Steps:
             yield self._perform("restarts", self._restart_without_data)
             return
         if self._has_keys:
+            self._folders.begin_writes()
             yield self._perform("writes", self._keys.write)
+            yield self._perform("uses {data}", self._check_folders)
             yield self._perform("reads", self._read_keys)
             if self._cluster.supports("cas"):
                 yield self._perform("compares and sets", self._keys.try_compare_and_set)
@@ -187,7 +194,9 @@ class _Steps:
             yield self._perform("restarts", self._restart_with_keys)
             yield self._perform("passes the checks", self._load_and_check)
         else:  # Only the recovery phase can read such a workload back, and the recovery phase needs the leader.
+            self._folders.begin_writes()
             yield self._perform("writes", self._load)
+            yield self._perform("uses {data}", self._check_folders)
             yield self._perform("reads", self._check)
             yield self._perform("restarts", self._restart_and_check)
         yield self._perform("keeps its data in {data}", self._locate_data)
@@ -201,9 +210,26 @@ class _Steps:
             return StepResult(step, "skipped", str(error))
         except StepError as error:
             evidence = [*error.evidence, *self._log_of(error.node)]
-            return StepResult(step, "failed", str(error), evidence, error.advice, error.violation)
+            failed = StepResult(step, "failed", str(error), evidence, error.advice, error.violation)
         except UserError as error:  # Its message has the advice, or the log of a node that has exited.
-            return StepResult(step, "failed", str(error), self._log_of())
+            failed = StepResult(step, "failed", str(error), self._log_of())
+        return self._with_files_outside(failed)
+
+    def _with_files_outside(self, failed: StepResult) -> StepResult:
+        """Add the files outside {data} that may explain the failure. With an empty {data}, it is no violation."""
+        if self.has_misplaced_state or not self._cluster.supports("restart"):
+            return failed
+        files = self._folders.suspects()
+        if not files:
+            shared = {path: nodes for path, nodes in self._folders.state_outside().items() if len(nodes) > 1}
+            lines = [f"outside {{data}}, {line}" for line in describe(shared)]
+            return failed._replace(evidence=[*failed.evidence, *lines])
+        self.has_misplaced_state = True
+        evidence = [*failed.evidence, "every {data} is empty, but", *(f"  {line}" for line in describe(files))]
+        advice = failed.advice
+        if not advice or (failed.violation and KEEP_DATA not in advice):
+            advice = self._at("command", f"if that is the nodes' state, {KEEP_DATA}")
+        return failed._replace(evidence=evidence, advice=advice, violation=None)
 
     def _on_wait(self, reason: str) -> None:
         self._on_progress(f"{self._step}: {reason}")
@@ -358,7 +384,7 @@ class _Steps:
         self._backend.await_started()  # Its probe is not recorded, and could later take a message from a queue.
         checks = default_workload(self._system.definition).checks
         workload = [other for other in supported_workloads(self._system.definition) if other.checks == checks][-1]
-        files = self._files()
+        files = self._folders.data()
         self.executed += [StartClients(workload.name, clients=3, rate_per_s=LOAD_WRITES), Wait(1), StopClients()]
         try:
             with self._cluster.run_clients(workload.name):
@@ -368,7 +394,7 @@ class _Steps:
             is_only_slow = all(op.is_final for op in self._cluster.history)
             advice = "no request has failed, so raise `timeout_scale`" if is_only_slow else ""
             raise StepError(problem, advice, self._failed_requests()) from None
-        self._has_load_changed_files |= self._files() != files
+        self._has_load_changed_files |= self._folders.data() != files
         return f"the nodes acknowledged {LOAD_WRITES} writes of the workload {workload.name}"
 
     def _check(self) -> str:
@@ -401,8 +427,24 @@ class _Steps:
             lines.append(f"response of {op.node}: {op.reason} {op.response.message}".rstrip())
         return lines
 
-    def _files(self) -> list[dict[object, tuple[int, int]]]:
-        return [self._backend.disks.state(node) for node in self._cluster.nodes]
+    def _check_folders(self) -> str:
+        """Raise StepError if the first writes went to synced files outside {data}. Return a summary."""
+        self._backend.state.require("restart")
+        files = self._folders.state_outside()
+        if self._folders.has_data_changed():
+            return "files in that folder changed during the write"
+        if not files:
+            raise UnsupportedError("no file in that folder has changed yet, and no synced file elsewhere")
+        self.has_misplaced_state = True
+        problem = "the nodes keep their state outside {data}"
+        if shared := shared_folder(files):
+            folder, nodes = shared
+            problem = f"{listed(nodes)} keep their state in one folder outside {{data}}: {folder}"
+        first = self._backend.processes[self._cluster.nodes[0]]
+        arguments = first.hide(shlex.join(self._system.started_nodes[first.name].arguments))
+        evidence = [*describe(files), f"the arguments of {first.name}: {arguments}"]
+        advice = f"{KEEP_DATA}; if such a file is only a log, list it in log.files"
+        raise StepError(problem, self._at("command", advice), evidence)
 
     def _locate_data(self) -> str:
         """Verify that the nodes keep their data in {data}, the only folder that faults affect. Return a summary."""
@@ -424,11 +466,14 @@ class _Steps:
         self._backend.state.require("restart")
         can_copy = self._cluster.supports("older_disk")
         advice = "the nodes have files in {data}; unless a setting turns on persistence, this is the store's bug"
-        if not any(self._files()):
+        if not any(self._folders.data()):
             advice = f"{{data}} is empty; {KEEP_DATA}, and turn on its persistence. "
             advice = self._at("command", advice + 'A system without a disk sets unsupported = ["restart"]')
         self._restart_all(copy_disks=can_copy)
         self._keys.expect_after_kill(advice)
+        if not any(self._folders.data()):
+            problem = "the value has survived a kill of all nodes, so they keep it outside {data}"
+            raise StepError(problem, self._at("command", KEEP_DATA))
         if can_copy:
             self._copied_value = self._keys.value
         return "the value is still there after all nodes were killed"
