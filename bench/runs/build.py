@@ -57,10 +57,17 @@ class Build(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         else:
             names = sorted({*self.programs, *old.programs})
             phrases += [name for name in names if self.programs.get(name) != old.programs.get(name)]
-        phrases += [name for name, digest in self.sources.items() if old.sources.get(name, digest) != digest]
+        for name, digest in self.sources.items():
+            if digest != old.sources.get(name, old.sources.get(digest_of([], [name]), digest)):
+                phrases.append(name)
         if self.bench != old.bench:
             phrases.append("the bench's own code")
         return list(dict.fromkeys(phrases))
+
+    def for_export(self) -> "Build":
+        """Return a copy that has hashes in place of the names of the project's modules."""
+        sources = {digest_of([], [name]): digest for name, digest in self.sources.items()}
+        return msgspec.structs.replace(self, sources=sources)
 
 
 class Project:

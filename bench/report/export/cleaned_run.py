@@ -137,7 +137,7 @@ class RunData(NamedTuple):
 
 def _without_project(record: PytestRecord) -> PytestRecord:
     """Leave out the names of the project's modules and runs, and the rates, which hold only for this machine."""
-    return PytestRecord(build=record.build and structs.replace(record.build, sources={}), tests=record.tests)
+    return PytestRecord(build=record.build and record.build.for_export(), tests=record.tests)
 
 
 def _outcome(results: CheckResults) -> object:

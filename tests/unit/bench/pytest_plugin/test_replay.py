@@ -186,7 +186,7 @@ def test_it(cluster):
 
 
 SHARED = """
-import app
+import app, pytest; pytestmark = pytest.mark.cluster(nodes=1)
 def test_first(shared_cluster): shared_cluster.put("a", "1")
 def test_broken(shared_cluster): assert False
 def test_second(shared_cluster): assert shared_cluster.read_newest("a") != "1" or app.is_right(shared_cluster)
@@ -285,11 +285,11 @@ def test_workers_share_the_attempts_and_give_one_answer(project: Project, monkey
     monkeypatch.setenv("PYTHONPATH", str(Path(store.__file__).parents[2]))
     project.write(app=APP.format(rate=0.9))
     project.fail()
-    result = project.run("--cluster-replay=last", "-n2")
+    result = project.run("--cluster-replay=last", "-p", "xdist", "-n2")
     result.assert_outcomes(failed=1)
     result.stdout.fnmatch_lines(["reproduced: *"])
     project.write(app=FIXED)
-    result = project.run("--cluster-replay=last", "-n2")
+    result = project.run("--cluster-replay=last", "-p", "xdist", "-n2")
     result.assert_outcomes(passed=1)
     assert result.ret == 0
 
