@@ -137,7 +137,7 @@ class Replay:
         return Repetition(
             failed,
             {name: value for name, value in options.given.items() if name not in ("system", "seeded_bug", "seeds")},
-            is_inspected=options.keep or self._config.getoption("usepdb", False),
+            is_inspected=options.keep or any(self._config.getoption(name, False) for name in ("usepdb", "trace")),
             objection=f"the earlier test {missing[0]} is gone, so passes prove no fix" if missing else "",
         )
 
