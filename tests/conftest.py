@@ -155,6 +155,15 @@ def preloaded_forkserver() -> None:
     forkserver.preload()
 
 
+@pytest.fixture(autouse=True)
+def own_registry(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """Hide the clusters of other workers from commands. The integration tests stay within the user's reach."""
+    with pytest.MonkeyPatch.context() as patch:
+        if any(request.path.is_relative_to(TESTS / folder) for folder in ("unit", "live", "acceptance")):
+            patch.setenv("BENCH_STATE_DIR", str(tmp_path_factory.getbasetemp() / "state"))
+        yield
+
+
 @pytest.fixture
 def lasting_imports(monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPathFactory) -> None:
     """Let pytester unload only a test's own files. Each session would otherwise import parts of the bench again."""

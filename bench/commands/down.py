@@ -18,7 +18,7 @@ from faults.errors import UserError
 
 
 @cluster_command("down --name other")
-@click.option("--all", "stop_all", is_flag=True, help="Stop all running clusters, if there are any.")
+@click.option("--all", "stop_all", is_flag=True, help="Stop all running clusters except those of tests.")
 def down_command(stop_all: bool, name: str) -> None:
     """Stop the cluster, and print the result of its checks.
 
@@ -29,7 +29,8 @@ def down_command(stop_all: bool, name: str) -> None:
     if not stop_all:
         sys.exit(interactive.exit_status([_stop(name, name_suffix(name))]))
     refuse("conflicts with --all; use one of them", "--name")
-    names = [*registry.running(), *registry.starting()]
+    names = [name for name, entry in registry.running().items() if not entry.test]
+    names += registry.starting()
     failed = []
     stopped = []
     for cluster in names:
@@ -39,7 +40,7 @@ def down_command(stop_all: bool, name: str) -> None:
             click.echo(f"bench: {error}", err=True)
             failed.append(cluster)
     if not names:
-        click.echo("no cluster is running")
+        click.echo("only tests have clusters; those keep running" if registry.running() else "no cluster is running")
     if failed:
         raise UserError(f"still running: {', '.join(failed)}")
     sys.exit(interactive.exit_status(stopped))

@@ -9,7 +9,7 @@ import click
 
 from bench import PROGRAM
 from bench.backends.live.log import parse_line
-from bench.commands.common.options import cluster_command, refuse
+from bench.commands.common.options import cluster_command, observed_cluster, refuse
 from bench.control import registry
 from bench.control.client import find, send_command
 from bench.core.evidence import Evidence
@@ -40,6 +40,7 @@ def logs_command(follow: bool, calls: bool, run_name: str | None, node: str | No
         refuse("is for a running cluster; leave it out", "-f", "--name")
         run = store.find(runs_path(), run_name)
     else:
+        name = observed_cluster(name)
         try:
             run = store.read(Path(find(name).folder))
         except UserError as error:

@@ -29,6 +29,7 @@ from bench.control.commands import CommandHandler, Commands
 from bench.control.dashboard.pages import PAGE, cluster_blueprint, page_blueprint
 from bench.control.dashboard.recent import WINDOW_S
 from bench.control.lifecycle import StopRequests
+from bench.control.on_demand import hide_from_debugger
 from bench.core.timeline import DumpReason
 from faults import locks
 from faults.errors import describe_os_error
@@ -36,6 +37,8 @@ from faults.errors import describe_os_error
 TOKEN_PATH = "/token"
 """Exchanges a single-use key for the token."""
 THREADS = 8
+WORKER_PREFIX = "waitress-"
+"""The start of the names that waitress gives its threads."""
 MAX_BODY = 64 * 1024
 HOSTS = ["127.0.0.1", "localhost"]
 """Accepted values of the Host header."""
@@ -54,7 +57,7 @@ def serving(
     backend.links.api.recording = partial(recording_commands, cluster)
     token = secrets.token_urlsafe(32)
     commands = Commands(cluster, lambda by: stop_requests.put(f"taken down by: {by}"))
-    server = ControlServer(control_app(token, commands.table, cluster_blueprint(cluster, commands)), listener)
+    server = server_of(cluster, commands, token, listener)
     threading.Thread(target=backend.stacks.dump, args=(DumpReason.HEALTH,), name="stacks", daemon=True).start()
     try:
         folder = str(backend.recording.folder)
@@ -64,6 +67,11 @@ def serving(
     finally:
         registry.unregister(name)
         server.stop()
+
+
+def server_of(cluster: LiveCluster, commands: Commands, token: str, listener: socket.socket | None) -> "ControlServer":
+    """Start the server of a cluster's `commands` and live page."""
+    return ControlServer(control_app(token, commands.table, cluster_blueprint(cluster, commands)), listener)
 
 
 class ControlServer:
@@ -80,6 +88,9 @@ class ControlServer:
         self._thread = threading.Thread(target=self._server.run, name="control", daemon=True)
         self._waking = locks.Lock()
         """Held while `stop` writes to the loop's pipe. A loop that is already awake would close the pipe too early."""
+        for thread in (self._thread, *threading.enumerate()):
+            if thread is self._thread or thread.name.startswith(WORKER_PREFIX):
+                hide_from_debugger(thread)
         self._thread.start()
 
     def stop(self) -> None:

@@ -2,7 +2,9 @@
 
 import json
 import sys
-from contextlib import closing
+import threading
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from http import HTTPStatus
 from typing import Any
 from urllib.parse import urlsplit
@@ -16,6 +18,8 @@ from faults.network.http_client import HttpClient, HttpResponse
 
 TIMEOUT_S = 30
 """The timeout of the liveness probe. A command may take longer, and the bench enforces its deadline."""
+NOTICE_AFTER_S = 5.0
+STILL_WAITING = "bench: still waiting for the test's process; if a debugger has suspended all its threads, resume them"
 
 
 def find(cluster: str) -> RegistryEntry:
@@ -37,8 +41,9 @@ def send_command(cluster: str, command: str, /, **arguments: object) -> dict[str
     """
     entry = find(cluster)
     try:
-        _post(entry, "nodes", {}, TIMEOUT_S)  # The kernel accepts connections even for a frozen process.
-        response = _post(entry, command, arguments, timeout_s=None)
+        with _explaining_delay(entry):
+            _post(entry, "nodes", {}, TIMEOUT_S)  # The kernel accepts connections even for a frozen process.
+            response = _post(entry, command, arguments, timeout_s=None)
         body = response.json()
     except OSError as error:
         raise UserError(
@@ -49,6 +54,18 @@ def send_command(cluster: str, command: str, /, **arguments: object) -> dict[str
     for warning in body.pop("warnings", ()):
         print(f"bench: {warning}", file=sys.stderr)
     return dict(body)
+
+
+@contextmanager
+def _explaining_delay(entry: RegistryEntry) -> Iterator[None]:
+    """Print a notice if a test's cluster is slow to respond. A suspended thread may hold a lock that commands need."""
+    notice = threading.Timer(NOTICE_AFTER_S, print, [STILL_WAITING], {"file": sys.stderr})
+    if entry.test:
+        notice.start()
+    try:
+        yield
+    finally:
+        notice.cancel()
 
 
 def _post(entry: RegistryEntry, command: str, arguments: object, timeout_s: float | None) -> HttpResponse:

@@ -16,6 +16,7 @@ from bench.control.command_log import recording_commands, with_placeholders
 from bench.control.event_feed import EventFeed
 from bench.core import steps
 from bench.core.analysis import views
+from bench.core.analysis.stacks import healthy_dumps
 from bench.core.errors import UnknownNodeError
 from bench.core.operations import AdminRequest, Invoke, Join, Leave, Operation, Outcome, TakeSnapshot, Transfer
 from bench.core.status import NodeStatus, leader_among, members_of
@@ -93,9 +94,7 @@ class Commands:
         """
         cluster = self._cluster
         links = self._backend.links
-        since_s = cluster.now_s
-        statuses = cluster.backend.statuses()
-        self._backend.state.record_views(statuses.values(), since_s)
+        statuses = self._statuses()
         shards = shard_leaders(self._backend)
         members = _reported_members(statuses.values())
         leader = leader_among(statuses.values())
@@ -135,6 +134,12 @@ class Commands:
             "folder": str(recording.folder),
             "log": str(recording.log),
         }
+
+    def _statuses(self) -> dict[str, NodeStatus | None]:
+        since_s = self._cluster.now_s
+        statuses = self._backend.statuses()
+        self._backend.state.record_views(statuses.values(), since_s)
+        return statuses
 
     def _disagreements(self) -> list[dict[str, Any]]:
         """Return each disagreement between the nodes' status reports, with its start time and duration."""
@@ -192,14 +197,18 @@ class Commands:
         """Dump the thread stacks of one node or of all. Return a summary of unusual stacks, and the dump files."""
         backend = self._backend
         nodes = [self._cluster.resolve(node)] if node else []
-        dumps = backend.stacks.dump(DumpReason.COMMAND, nodes)
+        dumps = self._dump(nodes)
         if not dumps:
             raise UserError(f"cannot dump {listed(nodes) or 'any node'}: it is paused or down; start it with `heal`")
         return {
             "lines": stack_lines(dumps, select(backend.timeline, StacksDumped), None),
+            "has_baseline": bool(healthy_dumps(select(backend.timeline, StacksDumped))),
             "files": [str(backend.recording.folder / dumped.file) for dumped in dumps if dumped.file],
             "attach": attach_commands(backend.processes[nodes[0]].pids()) if nodes else [],
         }
+
+    def _dump(self, nodes: Sequence[str]) -> list[StacksDumped]:
+        return self._backend.stacks.dump(DumpReason.COMMAND, nodes)
 
     def spawn(self, name: str, waits: bool = False) -> dict[str, Any]:
         """Start a user's application and return its status. The caller first stores its command in a `handover` file.

@@ -40,9 +40,9 @@ class EventFeed:
         self._events: deque[FeedEvent] = deque(maxlen=MAX_EVENTS)
         self._numbers = itertools.count(1)
         self._lock = locks.Lock()
+        timeline.listeners.append(self._on_record)  # First, because a test may begin a fault meanwhile.
         for record in timeline:
             self._on_record(record)
-        timeline.listeners.append(self._on_record)
 
     def _on_record(self, record: Record) -> None:
         if isinstance(record, FaultBegan):

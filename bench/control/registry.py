@@ -1,13 +1,15 @@
 """The registry of running clusters: one 0600 file per cluster in the user's state folder.
 
 Each cluster's process also holds a lock file, which the kernel releases when the process dies. An entry whose lock is
-free is stale, even if its pid has been reused.
+free is stale, even if its pid has been reused. A test's cluster gets a random name, so that a command that comes
+too late cannot reach the next test.
 """
 
 import contextlib
 import fcntl
 import os
 import re
+import secrets
 import shutil
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -26,6 +28,8 @@ DEFAULT_NAME = "default"
 LOCK_TIMEOUT_S = 0.5
 """Not zero, because `is_taken` holds the lock briefly."""
 NAME = re.compile(r"[a-z0-9][a-z0-9-]{0,31}")
+TEST_PREFIX = "pytest-"
+TEST_LOCKS = f"{TEST_PREFIX}{'[0-9a-f]' * 4}.lock"
 
 
 @dataclass(frozen=True)
@@ -34,6 +38,8 @@ class RegistryEntry:
     token: str
     pid: int
     folder: str
+    test: str = ""
+    """The test or module that runs the cluster, or "" for a cluster of `up` or `--keep`."""
 
     def page(self, key: str = "") -> str:
         """Return the dashboard URL. Its fragment, which browsers never send, has a single-use `key` or the token."""
@@ -85,10 +91,53 @@ def register(name: str, entry: RegistryEntry) -> None:
     """Write the cluster's entry. Call this inside `reserved`."""
     # A dead bench may have left a file behind, perhaps with other permissions.
     unregister(name)
-    descriptor = os.open(_file(name), os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    _write(_file(name), entry)
+    _file(name, ".starting").unlink(missing_ok=True)
+
+
+def _write(file: Path, entry: RegistryEntry) -> None:
+    descriptor = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     with os.fdopen(descriptor, "wb") as stream:
         stream.write(msgspec.json.encode(entry))
-    _file(name, ".starting").unlink(missing_ok=True)
+
+
+@contextlib.contextmanager
+def registered_for_test(entry: RegistryEntry) -> Iterator[str]:
+    """Register a test's cluster under a new name during the block, and yield that name. No file outlasts the block.
+
+    Raises OSError or UserError if the state folder is unusable.
+    """
+    folder = (state_folder() / "clusters").absolute()  # The test may change the environment and the working folder.
+    folder.mkdir(parents=True, exist_ok=True)
+    _remove_killed_tests(folder)
+    while True:
+        file = folder / f"{TEST_PREFIX}{secrets.token_hex(2)}.lock"
+        try:
+            lock = file.open("xb")
+        except FileExistsError:
+            continue
+        with lock:
+            try:
+                fcntl.flock(lock, fcntl.LOCK_EX)
+                if os.fstat(lock.fileno()).st_nlink:  # Otherwise another process has just taken it for a leftover.
+                    _write(file.with_suffix(".json"), entry)
+                    yield file.stem
+                    return
+            finally:
+                _remove(file)
+
+
+def _remove_killed_tests(folder: Path) -> None:
+    for file in folder.glob(TEST_LOCKS):
+        with contextlib.suppress(OSError), file.open("rb") as lock:
+            fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            _remove(file)
+
+
+def _remove(lock_file: Path) -> None:
+    with contextlib.suppress(OSError):
+        lock_file.with_suffix(".json").unlink(missing_ok=True)
+        lock_file.unlink()
 
 
 def check_free(name: str) -> None:
@@ -136,10 +185,26 @@ def _would_block(file: Path, operation: int) -> bool:
 
 
 def running() -> dict[str, RegistryEntry]:
-    """Return the running clusters, sorted by name."""
+    """Return the running clusters, sorted by name. Removes the files that killed tests have left."""
+    _remove_killed_tests(state_folder() / "clusters")
     names = sorted(file.stem for file in (state_folder() / "clusters").glob("*.json"))
     entries = {name: look_up(name) for name in names if NAME.fullmatch(name)}
     return {name: entry for name, entry in entries.items() if entry is not None}
+
+
+def name_to_observe() -> str:
+    """Return the cluster of a read-only command without --name: that of a test if it is the only one, or the default.
+
+    Raises UserError, which lists the tests, if only tests have clusters and there are several.
+    """
+    clusters = running()
+    if not clusters or starting() or not all(entry.test for entry in clusters.values()):
+        return DEFAULT_NAME
+    if len(clusters) > 1:
+        lines = [f"  --name {name}  {entry.test}" for name, entry in clusters.items()]
+        raise UserError("\n".join(["several clusters of tests are running; choose one:", *lines]))
+    (name,) = clusters
+    return name
 
 
 def _file(name: str, suffix: str = ".json") -> Path:

@@ -18,6 +18,7 @@ from bench.core.verdict import Verdict, count_waivers
 from bench.core.violation import StoredViolation
 from bench.pytest_plugin import reporting, runs
 from bench.pytest_plugin.durations import DURATIONS
+from bench.pytest_plugin.inspection import Inspection
 from bench.pytest_plugin.options import OPTIONS
 from bench.pytest_plugin.time_limits import uncaptured
 from bench.runs import case_file
@@ -227,6 +228,7 @@ def _run_once(item: pytest.Item, backend: str, numbers: Iterator[int], case: Cas
             on_failure=keep_cluster,
             diagnose=config.stash[OPTIONS].diagnose,
             announce=announce,
+            serving=Inspection(item).serving,
             until=partial(find_in, wanted=case.violation) if case.violation else None,
             **options,
         )

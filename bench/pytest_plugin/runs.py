@@ -24,6 +24,7 @@ from bench.core.errors import UnsupportedError
 from bench.core.evidence import Evidence
 from bench.core.verdict import CheckResult, Verdict, count_waivers
 from bench.pytest_plugin import reporting
+from bench.pytest_plugin.inspection import Inspection
 from bench.pytest_plugin.options import NO_SEEDED_BUG, OPTIONS, PREFIX, with_own_settings
 from bench.pytest_plugin.replay import REPLAY, record_run
 from bench.pytest_plugin.time_limits import STDERR, TIME_LIMITS, uncaptured
@@ -128,6 +129,7 @@ class ClusterRun:
         self._spec = spec_of_marker(owner, **marker)
         self.limit_s = self._spec.limit_s
         self._owner = owner
+        self._inspection = Inspection(owner)
         self._config = owner.config
         self._options = owner.config.stash[OPTIONS]
         self._skip_inconclusive = skip_inconclusive
@@ -162,6 +164,7 @@ class ClusterRun:
         with option_prefix(PREFIX), mute_drivers(), self._exits:
             announce = self._exits.enter_context(announcing(self._owner, self._spec.manifest.backend))
             spec = replace(self._spec, diagnose=self._options.diagnose, announce=announce)
+            spec = replace(spec, serving=self._inspection.serving)
             self._session = self._exits.enter_context(open_run(spec, self._options.runs, on_failure))
             try:
                 self.cluster = self._session.started_cluster()
@@ -202,6 +205,7 @@ class ClusterRun:
         """Skip the test if the cluster lacks a capability that its marker needs."""
         self.item_in_teardown = None
         self._subtest_error = None
+        self._inspection.test = item.nodeid
         with as_test_outcome():
             self._session.begin_test()
             for marker in item.iter_markers("cluster"):

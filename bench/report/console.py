@@ -104,6 +104,8 @@ def cluster_table(status: Mapping[str, Any], *, with_events: bool = False) -> Re
     """Render a response of the `status` command: nodes, applications, faults, alerts and, optionally, recent events."""
     rows = status["nodes"]
     parts: list[RenderableType] = [_node_table(rows)]
+    if test := status.get("test"):
+        parts.insert(0, Text(f"test: {test}"))
     if split_brain := describe_split_brain(status):
         parts.append(split_brain)
     parts += [f"{found['words']} (for {found['for_s']} s so far)" for found in status.get("disagreements", ())]

@@ -50,7 +50,7 @@ from bench.runs.early_checks import EarlyChecks
 from bench.runs.manifest import RunKind
 from bench.runs.outcomes import FAILED_WAIT, NEVER_SERVED, STOPPED, TIME_LIMIT, Phase, classify, timeout_fails_test
 from bench.runs.result import Run
-from bench.runs.specs import LIMIT_S, Announce, RunSpec, SearchHooks, Test, prepare_case
+from bench.runs.specs import LIMIT_S, Announce, RunSpec, SearchHooks, Serving, Test, prepare_case
 from bench.runs.store import CheckResults, Recording
 from bench.verdicts.checklist import finished_recovery
 from bench.workloads import default_workload
@@ -122,6 +122,7 @@ def run_case(
     search: SearchHooks | None = None,
     on_failure: OnFailure | None = None,
     announce: Announce | None = None,
+    serving: Serving | None = None,
     until: Callable[[Sequence[CheckResult]], object] | None = None,
     on_stored: Callable[[Run], object] | None = None,
     **options: Any,
@@ -131,10 +132,10 @@ def run_case(
     `announce` is called once a violation is certain, unless the case reports it to its `search`. `until` is
     called with the certain violations so far, and stops the run by returning a true value. In a `search`,
     the stored case lists only the rounds that ran. `on_stored` gets the run even if it is interrupted. For
-    `on_failure`, see `open_run`.
+    `on_failure`, see `open_run`, and for `serving`, `RunSpec`.
     """
     spec, test = prepare_case(case, backend=backend, search=search, **options)
-    spec = replace(spec, announce=announce)
+    spec = replace(spec, announce=announce, serving=serving)
     if until and not spec.diagnose:
         spec = replace(spec, is_wanted=until)
     if search:
@@ -277,6 +278,8 @@ class Session:
             if self._spec.manifest.backend == "live" and is_read:
                 self._running.enter_context(self._backend.repeating(POLL_S, self._backend.fail_fast.check_if_due))
             self._running.callback(self._backend.fail_fast.stop)
+            if self._spec.serving and isinstance(self._cluster, LiveCluster):
+                self._running.enter_context(self._spec.serving(self._cluster))
 
     def _watch(self) -> None:
         """Look for violations while the next test runs."""
@@ -366,6 +369,7 @@ class Session:
 
     def recover(self) -> bool:
         """Heal the faults and run the recovery phase after a test, if possible. Return whether the phase finished."""
+        self._cluster.injector.outside_changes.refuse()
         if not (self._is_recovery_due and self._spec.has_recovery_phase and self._can_run_recovery()):
             return False
         backend = self._backend
@@ -444,6 +448,8 @@ class Session:
         self._checked_outcomes = len(self._outcomes)
         if self._recording:
             self._recording.store_secrets()  # A report hides them in the log of the unfinished run.
+        if not self.has_ended:
+            self._cluster.injector.outside_changes.allow()
         return Run(self.folder, results.all, evidence.end_s, None)
 
     def failure_so_far(self) -> CheckResult | None:
@@ -458,6 +464,7 @@ class Session:
         assert self._recording is not None
         self._store_simulation(self._recording)
         self._recording.stop_recording()
+        self._cluster.injector.outside_changes.allow()
 
     def _store_simulation(self, recording: Recording) -> None:
         if self._simulated and self._digest is None:

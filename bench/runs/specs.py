@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -40,6 +41,7 @@ from faults.errors import UserError, require_known
 from faults.kinds import Fault
 
 if TYPE_CHECKING:
+    from bench.backends.live.backend import LiveCluster
     from bench.backends.simulated.observer import Observer
 
 DEFAULT_NODES = 3
@@ -53,6 +55,7 @@ LEFT_OUT = "left out"
 """The `rule` of the result for the faults of a case that the cluster cannot inject."""
 
 Test = Callable[[Cluster], None]
+Serving = Callable[["LiveCluster"], AbstractContextManager[object]]
 Announce = Callable[[Path, Evidence, CheckResult], None]
 
 
@@ -117,6 +120,8 @@ class RunSpec:
     """Called with each reason why the cluster is not ready yet."""
     announce: Announce | None = None
     """Called from any thread once a violation is certain, with the run's folder, the evidence and the violation."""
+    serving: Serving | None = None
+    """Returns a context manager that lets commands reach a live cluster. It is entered once the cluster has started."""
     is_wanted: Callable[[Sequence[CheckResult]], object] | None = None
     """Given the violations that are already certain, returns whether to stop the run without a recovery phase."""
     ignored: Collection[str] = ()

@@ -396,6 +396,11 @@ class System(abc.ABC):
         """
         return None
 
+    @property
+    def has_own_stacks(self) -> bool:
+        """Whether `stacks` returns a dump."""
+        return False
+
     def stacks(self, node: NodePlan) -> str | None:
         """Return a stack dump from the config's `stacks` action, or None if it has none. Raises NoStacksError."""
         return None

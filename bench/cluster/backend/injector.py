@@ -11,6 +11,7 @@ from typing import TypeVar, cast
 
 import msgspec
 
+from bench.cluster.backend.outside_changes import OutsideChanges
 from bench.cluster.backend.protocol import Backend, Watch, with_same_role
 from bench.core.analysis.membership import MemberState
 from bench.core.errors import NoSuchNodeError, UnsupportedError, WaitTimeoutError
@@ -82,6 +83,7 @@ class Injector:
         self.why_refusing: Callable[[], str] = str
         """Returns why no further fault may begin, or "". A new fault then raises UnsupportedError with that text."""
         self.keep_on_failure = KeepOnFailure(self._note_error)
+        self.outside_changes = OutsideChanges()
 
     def _note_error(self, error: BaseException) -> bool:
         self._backend.timeline.record(ScenarioFailed(self._backend.now_s))

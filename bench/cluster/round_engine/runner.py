@@ -126,6 +126,7 @@ class RoundRunner:
             why_stop = self.why_not_serving
             if self._verdict and (self._should_stop(bool(problem)) or body.repeat > 1):
                 why_stop = f"the run was already {self._verdict}"
+        self._cluster.injector.outside_changes.refuse()
         self._fail_fast.check()
         self._end_case(why_skipped)
 
@@ -197,7 +198,9 @@ class RoundRunner:
                 problem = self._run_with_modifier(round_, context)
                 if problem:  # A wait that has timed out may have proven an outage.
                     self._fail_fast.check()
-                self._heal_and_wait(planned.name, context.began_s, is_short=self._shortens_heal_wait(bool(problem)))
+                is_short = self._shortens_heal_wait(bool(problem))
+                with cluster.injector.outside_changes.refused():
+                    self._heal_and_wait(planned.name, context.began_s, is_short=is_short)
         except FailFastError:
             self._backend.timeline.record(self._end_record(context, problem))
             raise

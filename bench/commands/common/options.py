@@ -9,7 +9,7 @@ import durationpy
 from click.core import ParameterSource
 
 from bench import PROGRAM
-from bench.control.registry import DEFAULT_NAME
+from bench.control.registry import DEFAULT_NAME, name_to_observe
 from bench.core.case import PROFILES
 from bench.scenarios.known_bugs import BUGS
 from bench.systems.spec import DEFAULT_SYSTEM, NAMES, SystemSpec
@@ -23,7 +23,7 @@ name_option = click.option(
     "--name",
     default=DEFAULT_NAME,
     show_default=True,
-    help="The cluster's name, if several are running.",
+    help="The cluster's name, if several are running or it belongs to a test.",
 )
 
 
@@ -114,6 +114,12 @@ def refuse(why: str, *options: str) -> None:
         option = parameter.opts[0]
         if option in options and context.get_parameter_source(parameter.name or "") is ParameterSource.COMMANDLINE:
             raise UserError(f"{option} {why}")
+
+
+def observed_cluster(name: str) -> str:
+    """Return the cluster of a read-only command. Without --name, that may be a test's."""
+    is_named = click.get_current_context().get_parameter_source("name") is ParameterSource.COMMANDLINE
+    return name if is_named else name_to_observe()
 
 
 class GoDuration(click.ParamType[int]):

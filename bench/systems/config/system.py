@@ -208,8 +208,12 @@ class ConfiguredSystem(System):
         timeout_s = ACTION_TIMEOUT_S * self._plan.settings.wait_factor
         return self._nodes[node.name].request_stop(timeout_s)
 
+    @property
+    def has_own_stacks(self) -> bool:
+        return "stacks" in self.definition.actions
+
     def stacks(self, node: NodePlan) -> str | None:
-        if "stacks" not in self.definition.actions:
+        if not self.has_own_stacks:
             return None
         try:
             text = self._nodes[node.name].perform(self.definition.actions["stacks"], STACKS_TIMEOUT_S)

@@ -87,6 +87,15 @@ def attach_commands(pids: Iterable[int]) -> list[str]:
     return commands
 
 
+def needs_gdb(pids: Iterable[int]) -> bool:
+    """Return whether `dump_of` would stop one of these processes with gdb."""
+    for pid in program_pids(pids)[:MAX_PROCESSES]:
+        with contextlib.suppress(OSError):  # It has just exited.
+            if runtime_of(pid) is NATIVE:
+                return True
+    return False
+
+
 class Dump(NamedTuple):
     threads: list[Thread]
     problems: list[str]

@@ -86,6 +86,7 @@ BEFORE = global_state()
 def test_a_cluster_raises_the_file_limit_and_adds_no_multiprocessing_children(cluster: Any) -> None:
     cluster.put("price", "10")
     assert multiprocessing.active_children() == []
+    assert "bench.control.api" not in sys.modules
     assert resource.getrlimit(resource.RLIMIT_NOFILE)[0] > OPEN_FILES
 
 

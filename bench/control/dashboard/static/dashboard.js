@@ -65,7 +65,7 @@ function show(newer) {
   if (first) build();
   if ($("#matrix tbody").rows.length !== endpoints().length) buildEndpoints();
   writeLine($("#leader"), headline());
-  document.title = `${$("#leader").textContent} · Raft bench`;
+  document.title = `${$("#leader").textContent} · ${cluster.test ?? "Raft bench"}`;
   showActivity(cluster.clients);
   showAlerts(cluster);
   writeList($("#views"), cluster.disagreements.map(({ words, for_s }) => `For ${for_s} s, ${words}`));
@@ -351,7 +351,7 @@ async function watch() {
   }
   $("#heal").disabled = true;
   $("#controls").inert = true;
-  showMessage(`The cluster has ended${cluster ? `; its run is kept in ${cluster.folder}` : ""}`);
+  showMessage(`The cluster has ended${cluster && !cluster.test ? `; its run is kept in ${cluster.folder}` : ""}`);
 }
 
 async function paint() {

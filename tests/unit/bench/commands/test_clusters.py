@@ -134,7 +134,7 @@ def test_down_exits_with_the_status_of_the_worst_violation_that_it_prints(
 
     names = [verdict.lower() for verdict in verdicts]
     monkeypatch.setattr(down, "stop_cluster", stop_cluster)
-    monkeypatch.setattr(registry, "running", lambda: names)
+    monkeypatch.setattr(registry, "running", lambda: dict.fromkeys(names, registry.RegistryEntry("", "", 1, "")))
     result = bench("down", "--all") if len(names) > 1 else bench("down", "--name", *names)
     assert result.output.count("stopped the cluster") == len(names)
     assert result.exit_code == status

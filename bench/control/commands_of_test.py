@@ -1,0 +1,81 @@
+"""The commands of the control API for a cluster that belongs to a running test."""
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import msgspec
+
+from bench.backends.live.backend import LiveCluster
+from bench.control.commands import CommandHandler, Commands
+from bench.core.status import NodeStatus
+from bench.core.timeline import DumpReason, StacksDumped
+from bench.systems.stacks.runtimes import needs_gdb
+from faults.errors import UserError
+from faults.kinds import Pause
+
+OBSERVING = ("status", "resolve", "name-followers", "nodes", "stacks")
+NO_APPLICATIONS = "the checks would miss its writes; call cluster.spawn in the test"
+REFUSALS = {
+    "down": "cannot stop a test's cluster: it ends with its test; interrupt pytest instead",
+    "spawn": f"cannot start an application in a test's cluster: {NO_APPLICATIONS}",
+    "output": "cannot follow an application of a test's cluster; use `logs`",
+    "workload": "cannot run clients in a test's cluster: the test chooses its workload; call cluster.start_clients",
+}
+NAME_THE_NODE = "gdb stops a native program for a second or two; name one node, to record that as a pause"
+
+
+class CommandsOfTest(Commands):
+    """The commands beside a test, whose name `current_test` returns.
+
+    Observing the cluster adds no evidence for the checks. A fault or request is recorded like one of the test.
+    """
+
+    def __init__(self, cluster: LiveCluster, current_test: Callable[[], str]) -> None:
+        super().__init__(cluster, on_down=lambda _: None)
+        self._current_test = current_test
+
+    def _command(self, name: str) -> CommandHandler:
+        kind, perform = super()._command(name)
+
+        def change(request: msgspec.Struct) -> dict[str, Any]:
+            if name in REFUSALS:
+                raise UserError(REFUSALS[name])
+            with self._cluster.injector.outside_changes.admitted():
+                self._cluster.annotate(f"a command from outside the test: {name}")
+                return perform(request)
+
+        return kind, perform if name in OBSERVING else change
+
+    def status(self, *, scan_bypasses: bool = True) -> dict[str, Any]:
+        """Return the status with the test's name. Only the run decides when to scan for bypasses."""
+        return {"test": self._current_test(), **super().status(scan_bypasses=False)}
+
+    def _statuses(self) -> dict[str, NodeStatus | None]:
+        return {node: self._backend.read_status(node) for node in self._cluster.nodes}
+
+    def _dump(self, nodes: Sequence[str]) -> list[StacksDumped]:
+        """Dump the stacks. An unrecorded stop by gdb would look like an outage, so it needs the node's name."""
+        backend = self._backend
+        running = list(filter(self._cluster.is_running, nodes or self._cluster.nodes))
+        native = [node for node in running if self._needs_gdb(node)]
+        others = [node for node in running if node not in native]
+        dumps = backend.stacks.dump(DumpReason.COMMAND, others) if others else []
+        if nodes:
+            return [*dumps, *map(self._dump_paused, native)]
+        omitted = [StacksDumped(backend.now_s, node, DumpReason.COMMAND, problem=NAME_THE_NODE) for node in native]
+        return [*dumps, *omitted]
+
+    def _needs_gdb(self, node: str) -> bool:
+        return not self._backend.system.has_own_stacks and needs_gdb(self._backend.processes[node].pids())
+
+    def _dump_paused(self, node: str) -> StacksDumped:
+        injector = self._cluster.injector
+        pause = Pause(node)
+        with injector.outside_changes.admitted():
+            self._cluster.annotate("a command from outside the test: stacks")
+            injector.begin(pause, must_hit=False)
+            try:
+                with self._backend.processes.faults.lock:
+                    return self._backend.stacks.dump_node(DumpReason.COMMAND, node)
+            finally:
+                injector.heal([node], lambda fault: fault is pause)
