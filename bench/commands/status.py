@@ -73,9 +73,10 @@ def stacks_command(node: str | None, name: str) -> None:
     """Show the thread stacks of all nodes, or of NODE.
 
     Threads that a healthy node also has are left out. The nodes keep running, except that gdb stops a native
-    program for a second or two. In a test's cluster, that needs NODE and is recorded as a pause.
+    program for a second or two. In a test's cluster, that needs NODE and --name, and is recorded as a pause.
     """
-    result = send_command(observed_cluster(name), "stacks", node=node)
+    cluster = observed_cluster(name)
+    result = send_command(cluster, "stacks", node=node, may_pause=bool(node) and cluster == name)
     if result["has_baseline"]:
         click.echo("threads that differ from those of the healthy cluster; some may only wait for a faulty peer:")
     else:

@@ -193,11 +193,14 @@ class Commands:
             "faults": [fault.state for fault in faults if not isinstance(fault, Pause | Stop)],
         }
 
-    def stacks(self, node: str | None = None) -> dict[str, Any]:
-        """Dump the thread stacks of one node or of all. Return a summary of unusual stacks, and the dump files."""
+    def stacks(self, node: str | None = None, may_pause: bool = False) -> dict[str, Any]:
+        """Dump the thread stacks of one node or of all. Return a summary of unusual stacks, and the dump files.
+
+        `may_pause` permits gdb to stop a node of a test.
+        """
         backend = self._backend
         nodes = [self._cluster.resolve(node)] if node else []
-        dumps = self._dump(nodes)
+        dumps = self._dump(nodes, may_pause=may_pause)
         if not dumps:
             raise UserError(f"cannot dump {listed(nodes) or 'any node'}: it is paused or down; start it with `heal`")
         return {
@@ -207,7 +210,7 @@ class Commands:
             "attach": attach_commands(backend.processes[nodes[0]].pids()) if nodes else [],
         }
 
-    def _dump(self, nodes: Sequence[str]) -> list[StacksDumped]:
+    def _dump(self, nodes: Sequence[str], *, may_pause: bool) -> list[StacksDumped]:
         return self._backend.stacks.dump(DumpReason.COMMAND, nodes)
 
     def spawn(self, name: str, waits: bool = False) -> dict[str, Any]:

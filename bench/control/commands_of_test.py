@@ -21,7 +21,7 @@ REFUSALS = {
     "output": "cannot follow an application of a test's cluster; use `logs`",
     "workload": "cannot run clients in a test's cluster: the test chooses its workload; call cluster.start_clients",
 }
-NAME_THE_NODE = "gdb stops a native program for a second or two; name one node, to record that as a pause"
+NEEDS_PAUSE = "gdb stops a native program for a second or two; pass a node and --name, to record that as a pause"
 
 
 class CommandsOfTest(Commands):
@@ -53,16 +53,16 @@ class CommandsOfTest(Commands):
     def _statuses(self) -> dict[str, NodeStatus | None]:
         return {node: self._backend.read_status(node) for node in self._cluster.nodes}
 
-    def _dump(self, nodes: Sequence[str]) -> list[StacksDumped]:
-        """Dump the stacks. An unrecorded stop by gdb would look like an outage, so it needs the node's name."""
+    def _dump(self, nodes: Sequence[str], *, may_pause: bool) -> list[StacksDumped]:
+        """Dump the stacks. An unrecorded stop by gdb would look like an outage, so it is recorded as a pause."""
         backend = self._backend
         running = list(filter(self._cluster.is_running, nodes or self._cluster.nodes))
         native = [node for node in running if self._needs_gdb(node)]
         others = [node for node in running if node not in native]
         dumps = backend.stacks.dump(DumpReason.COMMAND, others) if others else []
-        if nodes:
+        if may_pause:
             return [*dumps, *map(self._dump_paused, native)]
-        omitted = [StacksDumped(backend.now_s, node, DumpReason.COMMAND, problem=NAME_THE_NODE) for node in native]
+        omitted = [StacksDumped(backend.now_s, node, DumpReason.COMMAND, problem=NEEDS_PAUSE) for node in native]
         return [*dumps, *omitted]
 
     def _needs_gdb(self, node: str) -> bool:

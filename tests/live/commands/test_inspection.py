@@ -2,6 +2,8 @@
 
 import re
 import stat
+from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
@@ -9,11 +11,14 @@ import pytest
 
 from bench.backends.live.backend import LiveCluster
 from bench.backends.live.waiting import wait_until
+from bench.cluster.round_engine.cluster import RoundCluster
 from bench.control.commands_of_test import CommandsOfTest
 from bench.control.registry import RegistryEntry
+from bench.core.case import PlannedRound
 from bench.core.timeline import FaultBegan, select
 from bench.runs import store
 from bench.workloads.key_value.requests import Put
+from faults.errors import UserError
 from faults.kinds import Pause
 from faults.unpatched import new_session
 from tests import forked
@@ -133,7 +138,7 @@ from bench.core.verdict import CheckResult, Verdict
 def slow_check(evidence):
     if os.path.exists("second") and not os.path.exists("checking"):
         hold("checking")
-    return [CheckResult("slow_check", Verdict.VALID, "it has waited")]
+    return CheckResult("slow_check", Verdict.VALID, "it has waited")
 
 pytestmark = pytest.mark.cluster(nodes=1, checks=[slow_check])
 
@@ -168,6 +173,24 @@ def test_the_cluster_of_a_case_is_listed_until_its_process_is_killed(terminal: T
     wait_until_unused(terminal.folder)
 
 
+@pytest.mark.cluster(profile="low-latency")
+def test_rounds_refuse_changes_while_they_recover(
+    monkeypatch: pytest.MonkeyPatch, run_rounds: Callable[..., None]
+) -> None:
+    admitted = []
+
+    def end_faults(cluster: RoundCluster, original: Callable[[RoundCluster], None] = RoundCluster.end_faults) -> None:
+        admitted.append(False)
+        with suppress(UserError), cluster.injector.outside_changes.admitted():
+            admitted[-1] = True
+        original(cluster)
+
+    monkeypatch.setattr(RoundCluster, "end_faults", end_faults)
+    run_rounds(PlannedRound("power_loss"))
+    assert admitted
+    assert not any(admitted)
+
+
 def test_a_test_passes_without_a_usable_state_folder(terminal: Terminal) -> None:
     (terminal.folder / "state").touch()
     test = start(terminal, "def test_it(cluster_factory):\n    cluster_factory(1).put('x', '1')", "-Werror")
@@ -179,9 +202,9 @@ def test_gdb_stops_a_node_of_a_test_only_as_a_recorded_pause(
 ) -> None:
     monkeypatch.setattr("bench.control.commands_of_test.needs_gdb", lambda _: True)
     commands = CommandsOfTest(cluster, lambda: "test")
-    assert "name one node" in commands.stacks()["lines"][-1]
+    assert "pass a node and --name" in commands.stacks("n1")["lines"][-1]
     assert not any(select(cluster.timeline, FaultBegan))
     follower = cluster.resolve("follower")
-    assert commands.stacks(follower)["files"]
+    assert commands.stacks(follower, may_pause=True)["files"]
     assert [began.fault for began in select(cluster.timeline, FaultBegan)] == [Pause(follower)]
     assert cluster.is_running(follower)
