@@ -29,7 +29,7 @@ from bench.control.commands import CommandHandler, Commands
 from bench.control.dashboard.pages import PAGE, cluster_blueprint, page_blueprint
 from bench.control.dashboard.recent import WINDOW_S
 from bench.control.lifecycle import StopRequests
-from bench.control.on_demand import hide_from_debugger
+from bench.control.threads import hide_from_debugger
 from bench.core.timeline import DumpReason
 from faults import locks
 from faults.errors import describe_os_error

@@ -16,6 +16,7 @@ import msgspec
 
 from bench.backends.live.backend import LiveCluster
 from bench.control import registry
+from bench.control.threads import hide_from_debugger
 from bench.core.history import HistoryRecord
 from bench.core.timeline import AnyRecord
 from bench.runs.manifest import Manifest
@@ -39,11 +40,6 @@ def serving_on_demand(cluster: LiveCluster, current_test: Callable[[], str]) -> 
             entry = registry.RegistryEntry(url, token, os.getpid(), folder, current_test())
             name = exits.enter_context(registry.registered_for_test(entry))
         yield name
-
-
-def hide_from_debugger(thread: threading.Thread) -> None:
-    """Keep the thread running while debugpy or PyCharm suspends all others at a breakpoint."""
-    thread.pydev_do_not_trace = True  # type: ignore[attr-defined]
 
 
 @contextlib.contextmanager

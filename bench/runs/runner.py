@@ -278,8 +278,8 @@ class Session:
             if self._spec.manifest.backend == "live" and is_read:
                 self._running.enter_context(self._backend.repeating(POLL_S, self._backend.fail_fast.check_if_due))
             self._running.callback(self._backend.fail_fast.stop)
-            if self._spec.serving and isinstance(self._cluster, LiveCluster):
-                self._running.enter_context(self._spec.serving(self._cluster))
+            if self._spec.serving and isinstance(self._backend, LiveBackend):
+                self._running.enter_context(self._spec.serving(self.live_cluster()))
 
     def _watch(self) -> None:
         """Look for violations while the next test runs."""
