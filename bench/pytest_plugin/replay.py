@@ -7,6 +7,7 @@ and each applies the same rule to them. The worker that then gets the test repor
 import contextlib
 import sys
 import tempfile
+import textwrap
 from collections.abc import Callable, Generator, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Literal
@@ -191,7 +192,11 @@ class Replay:
         if time.monotonic() >= self._printed_s + PROGRESS_INTERVAL_S:
             self._printed_s = time.monotonic()
             worst, *_ = by_precedence(attempt.results)
-            result = worst.verdict if worst.verdict is Verdict.VALID else f"{worst.verdict} {worst.reason[:100]}"
+            result = (
+                worst.verdict
+                if worst.verdict is Verdict.VALID
+                else f"{worst.verdict} {textwrap.shorten(worst.reason, 80)}"
+            )
             line = f"attempt {attempt.number + 1}, at most {repetition.attempts_left} more: {result}"
             with uncaptured(self._config):
                 print(printable(line), file=sys.stderr, flush=True)

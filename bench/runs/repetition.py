@@ -27,6 +27,8 @@ MISS_ESTIMATE = 0.01
 ENOUGH_FAILURES = 5
 """A measurement ends at this many failures, or else after `MEASURING_ATTEMPTS`."""
 MEASURING_ATTEMPTS = {"live": 30, "simulated": 300}
+MAX_VIOLATIONS = 15
+"""A measurement also ends at this many violations of any kind."""
 SEED_STEP = 1_000_003
 """The distance between the seeds of simulated attempts, so that failures with nearby seeds get different ones."""
 
@@ -72,6 +74,7 @@ class Repetition:
         self._reproduction.objection = objection
         self._attempts: list[tuple[Attempt, Run]] = []
         self._recurrences: list[Attempt] = []
+        self._violations = 0
         self._storage_error = ""
 
     def seed_offset(self, number: int) -> int:
@@ -82,6 +85,7 @@ class Repetition:
         results = tuple(located(attempt.results, self._failed.place))
         run = Run(Path(str(attempt.number)), results, 0.0, None, missed=attempt.missed)
         self._attempts.append((attempt, self._reproduction.add(run)))
+        self._violations += run.verdict.is_violation
         if find_in(results, self.violation):
             self._recurrences.append(attempt)
         build = attempt.build
@@ -94,7 +98,9 @@ class Repetition:
         if self._stored:
             return self._reproduction.attempts_left()
         is_measured = sum(map(self._is_sample, self._recurrences)) >= ENOUGH_FAILURES
-        if is_measured or self._reproduction.is_stuck or (self._is_inspected and self._reproduction.failed):
+        # One bug can have several signatures, so a few other violations do not end the measurement.
+        is_stuck = self._reproduction.is_stuck and not self._attempts[-1][1].verdict.is_violation
+        if is_measured or is_stuck or self._violations >= (1 if self._is_inspected else MAX_VIOLATIONS):
             return 0
         return MEASURING_ATTEMPTS[self._options["backend"]] - len(self._attempts)
 
@@ -137,7 +143,8 @@ class Repetition:
     def lines(self) -> list[str]:
         """Return the answer with both counts, what differs from the failure, and what a fix will need."""
         headline, *rest = self._reproduction.lines()
-        return [headline, *(f"  {line}" for line in (self._differences(), self._next_step()) if line), *rest]
+        lines = [headline, f"  {self._differences()}", *rest, self._next_step()]
+        return list(filter(str.strip, lines))
 
     def _differences(self) -> str:
         attempt = next((attempt for attempt, _ in self._attempts if attempt.build), None)
@@ -160,7 +167,7 @@ class Repetition:
             return self._storage_error
         if needed := passes_needed(self._measured(), MISS_ESTIMATE):
             passes = counted(needed + self._is_simulated, "attempt")
-            return f"after your change, repeat this command: it is fixed if {passes} pass"
+            return f"after your change, repeat this command: the failure is fixed if {passes} pass"
         return "only its own seed fails, so no replay can confirm a fix; make the test provoke the failure more often"
 
 

@@ -84,6 +84,7 @@ class Definition(SystemDefinition):
     def __init__(self, name: str, config: SystemConfig, source: Path, variants: Sequence[str] = ()) -> None:
         super().__init__(name)
         config = config.with_additions(_option_values(variants, NODE_ARGUMENTS), _option_values(variants, NODE_CONFIG))
+        self.has_config_lines = bool(_option_values(variants, NODE_CONFIG))
         self.roles = config.node_roles
         self.without_clients = config.without_clients
         self.excluded_replicas = config.excluded_replicas

@@ -25,6 +25,7 @@ from bench.systems.config.functions import CallError, FunctionConnection
 from bench.systems.config.http import ConfiguredConnection, curl_command
 from bench.systems.config.node import ConfiguredNode, PrepareError, node_fields, template_fields, update_config_file
 from bench.systems.config.releases import build_argv, inherited_environment
+from bench.systems.config.schema import SystemConfig
 from bench.systems.config.status import StatusReader
 from bench.systems.config.templates import Fields, fill, fill_command, settings_fields
 from bench.systems.config.tls import Tls
@@ -94,12 +95,12 @@ class ConfiguredSystem(System):
         if self.definition.joins_before_start and not bootstrap:
             first = f"{first} {self._config.join_arguments}"
             members = self._members_with(node)
-        config = replace(version.config.for_node(node.name), command=[first, *others])
+        config = replace(self._config_of(version, node), command=[first, *others])
         fields = self._fields(node, members, bootstrap=bootstrap)
         previous = self._versions.get(node.name, version)
         self._versions[node.name] = version
         previous_fields = {**fields, **previous.release.fields}
-        previous_files = previous.config.for_node(node.name).files
+        previous_files = self._config_of(previous, node).files
         try:
             for name, text in config.files.items():
                 old = fill(previous_files.get(name, text), previous_fields)
@@ -179,10 +180,14 @@ class ConfiguredSystem(System):
                 time.sleep(POLL_S)
             yield exits
 
+    def _config_of(self, version: Definition, node: NodePlan) -> SystemConfig:
+        """Return the node's config in `version`. A version without config lines of its own keeps those of the first."""
+        return (version.config if version.has_config_lines else self._config).for_node(node.name)
+
     def launch_settings(self, node: NodePlan) -> NodeLaunch:
         version = self._version_of(node)
         fields = self._fields(node)
-        config = version.config.for_node(node.name)
+        config = self._config_of(version, node)
         commands = [build_argv(command, version.folder, fields) for command in version.commands_of(node.name)]
         variables = {f"${name}": text for name, text in config.env.items() if name != "PATH"}
         texts = {name: fill(text, fields) for name, text in (variables | config.files).items()}

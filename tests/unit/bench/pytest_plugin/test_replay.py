@@ -74,7 +74,7 @@ def test_the_printed_command_measures_the_failure_and_then_confirms_its_fix(proj
     result.stdout.fnmatch_lines(
         ["*test_it?b?*", "reproduced: 'test_it.py:6 assert key*' occurred in 6 of * attempts; before, it failed once"]
     )
-    result.stdout.fnmatch_lines(["  nothing differs from the failure", "*it is fixed if * attempts pass"])
+    result.stdout.fnmatch_lines(["  nothing differs from the failure", "*is fixed if * attempts pass"])
 
     project.write(app=APP.format(rate=0.5).replace("cluster.plan.seed != 0 and", ""))
     status, answer = project.replay()
