@@ -192,12 +192,8 @@ class Replay:
         if time.monotonic() >= self._printed_s + PROGRESS_INTERVAL_S:
             self._printed_s = time.monotonic()
             worst, *_ = by_precedence(attempt.results)
-            result = (
-                worst.verdict
-                if worst.verdict is Verdict.VALID
-                else f"{worst.verdict} {textwrap.shorten(worst.reason, 80)}"
-            )
-            line = f"attempt {attempt.number + 1}, at most {repetition.attempts_left} more: {result}"
+            reason = "" if worst.verdict is Verdict.VALID else f" {textwrap.shorten(worst.reason, 80)}"
+            line = f"attempt {attempt.number + 1}, at most {repetition.attempts_left} more: {worst.verdict}{reason}"
             with uncaptured(self._config):
                 print(printable(line), file=sys.stderr, flush=True)
 

@@ -90,7 +90,11 @@ OPTION = 'command = "{python} -S old/server.py {client.port}"\noptions = { v = "
 @pytest.mark.usefixtures("releases")
 @pytest.mark.parametrize(
     ("versions", "content"),
-    [(("v=1", "v=2"), "format 2"), (("node-config=old", "node-config=new"), "format 1\nnew\n")],
+    [
+        (("v=1", "v=2"), "format 2"),
+        (("node-config=old", "node-config=new"), "format 1\nnew\n"),
+        (("node-config=old", "v=2"), "format 2\nold\n"),
+    ],
 )
 def test_files_follow_the_version(versions: tuple[str, str], content: str, tmp_path: Path) -> None:
     result = upgrade(tmp_path, OPTION + 'files = { conf = "format {v}" }', versions)
