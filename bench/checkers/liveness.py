@@ -208,12 +208,19 @@ def reaches_failed_recovery(evidence: Evidence, since_s: float, until_s: float) 
 
 
 def freezes_of_the_bench(evidence: Evidence) -> list[CheckResult]:
-    """Return a SKIPPED result if the bench's own process froze at times, which could have hidden an outage."""
+    """Return a SKIPPED result if the bench froze or waited for a debugger, which could have hidden an outage."""
     freezes = list(evidence.records(BenchFroze))
     if not freezes:
         return []
-    lasted_s = sum(freeze.lasted_s for freeze in freezes)
-    reason = f"the bench froze for {lasted_s:.1f} s in all, first at {freezes[0].since_s:.4f}; deadlines were extended"
+    frozen_s = sum(freeze.lasted_s for freeze in freezes if not freeze.held)
+    held_s = sum(freeze.lasted_s for freeze in freezes if freeze.held)
+    held = dict.fromkeys(name for freeze in freezes for name in freeze.held)
+    causes = []
+    if frozen_s:
+        causes.append(f"the bench froze for {frozen_s:.1f} s")
+    if held:
+        causes.append(f"a debugger held {listed(list(held))} for {held_s:.1f} s")
+    reason = f"{' and '.join(causes)} in all, first at {freezes[0].since_s:.4f}; deadlines were extended"
     return [CheckResult("availability during freezes", Verdict.SKIPPED, reason)]
 
 

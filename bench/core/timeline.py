@@ -19,6 +19,8 @@ from faults.kinds.mechanisms import Hits
 from faults.links import Activity, Link
 from faults.phrases import counted, listed, some_of
 
+HELD = "held by a debugger"
+
 
 class Record(msgspec.Struct, frozen=True, tag_field="event", tag=True, forbid_unknown_fields=True, omit_defaults=True):
     """One line of the timeline. `at_s` is in seconds since the start of the run."""
@@ -50,6 +52,12 @@ class FaultBegan(Record, frozen=True):
     """The nodes or links that it affects."""
     roles: dict[str, str] = {}
     """The node that "leader" or "follower" meant at that moment."""
+    by_debugger: bool = False
+    """Whether the fault is the pause of a node that the user's debugger holds."""
+
+    @property
+    def state(self) -> str:
+        return HELD if self.by_debugger else self.fault.state
 
 
 class FaultArmed(Record, frozen=True):
@@ -691,15 +699,24 @@ class BenchFailed(Record, frozen=True):
 
 
 class BenchFroze(Record, frozen=True):
-    """The end of a period from `since_s` in which the bench did not run, as after Ctrl-Z. This is not a failure."""
+    """The end of a period from `since_s` that counts towards no deadline. This is not a failure.
+
+    The bench did not run, as after Ctrl-Z, or it waited for a debugger.
+    """
 
     since_s: float
     lasted_s: float
     """Its real length. The run's clock stands still while the machine is suspended."""
+    held: tuple[str, ...] = ()
+    """What a debugger held meanwhile: nodes, applications or "the test"."""
 
     @property
     def phrase(self) -> str:
-        return f"froze for {self.lasted_s:.1f} s, which does not count towards deadlines"
+        if self.held:
+            cause = f"waited {self.lasted_s:.1f} s for a debugger that held {listed(self.held)}"
+        else:
+            cause = f"froze for {self.lasted_s:.1f} s"
+        return f"{cause}, which does not count towards deadlines"
 
 
 class NoPacketDrops(Record, frozen=True):

@@ -2,12 +2,16 @@
 
 A driver that waits in C code delays this limit, pytest-timeout and Ctrl-C alike. The plugin then shuts down the
 driver's connections. If even that does not help, it prints all stacks and exits, which also ends the nodes.
+
+Time in a debugger does not count (`faults.freezes`). The timers of faulthandler and pytest-timeout run on the real
+clock, so the plugin postpones them.
 """
 
 import faulthandler
 import os
 import signal
 import sys
+import threading
 import warnings
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
@@ -16,10 +20,13 @@ from typing import Any, Protocol
 
 import pytest
 
-from bench.core.user_code.timeouts import GRACE_S, TimeLimitError, time_limit, unblocking_on
+from bench.backends.live import debuggers
+from bench.core.user_code.timeouts import GRACE_S, SIGNAL_INTERVAL_S, TimeLimitError, time_limit, unblocking_on
 from bench.core.user_code.tracebacks import error_details, line_of
+from faults import freezes, locks, python_debuggers
 
 STDERR = 2
+PYTEST_TIMEOUT = "pytest_timeout"
 CLUSTER_FIXTURES = ("cluster_factory", "shared_cluster")
 """The fixtures whose teardown stops a cluster, which has time limits of its own."""
 EXIT_AFTER_S = 2 * GRACE_S
@@ -49,6 +56,18 @@ class TimeLimits:
         self._needs_timer = False
         self._is_limited = False
 
+    def pytest_configure(self, config: pytest.Config) -> None:
+        exits = ExitStack()
+        config.add_cleanup(exits.close)
+        with uncaptured(config):
+            stderr = exits.enter_context(os.fdopen(os.dup(STDERR), "w"))
+        exits.enter_context(debuggers.announcing_on(stderr))
+        if hasattr(config.hook, "pytest_timeout_cancel_timer"):
+            exits.enter_context(_on_hold(_postpone_pytest_timeout))
+
+    def pytest_keyboard_interrupt(self) -> None:
+        freezes.abandon_holds()
+
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_setup(self, item: pytest.Item) -> Generator[None, None, None]:
         with self._limited(item):
@@ -65,9 +84,6 @@ class TimeLimits:
             add = request.addfinalizer
             request.addfinalizer = lambda finalizer: add(partial(self._tear_down, finalizer))
         return (yield)
-
-    def pytest_enter_pdb(self) -> None:
-        self.cancel()
 
     def _tear_down(self, finalizer: Callable[[], object]) -> None:
         __tracebackhide__ = True
@@ -120,14 +136,15 @@ class TimeLimits:
         # Trio borrows the wakeup descriptor while it runs, and restores it. Pytest resets the filters after each test.
         warnings.filterwarnings("ignore", "It looks like Trio's signal handling", RuntimeWarning)
         self._timer.enter_context(unblocking_on(signums, unblock, give_up))
+        if has_own_timeout:
+            self._timer.enter_context(freezes.watched())  # Its readings postpone the timer.
+            self._timer.enter_context(_pytest_timeout_despite_debugger())
         if has_own_timeout and not is_teardown:  # Pytest-timeout stops its timer when a test fails.
             return
         limit_s = max(run.limit_s for run in runs)
-        has_debugger = "pydevd" in sys.modules  # PyCharm and VS Code call no hook at a breakpoint.
-        if not has_debugger and not _uses_faulthandler_timer(item.config):
-            # Unlike a thread, this timer also works if the C code holds the GIL.
-            faulthandler.dump_traceback_later(limit_s + EXIT_AFTER_S, file=stderr, exit=True)
-            self._timer.callback(faulthandler.cancel_dump_traceback_later)
+        # Pydevd may suspend the threads that postpone this timer.
+        if not python_debuggers.has_pydevd() and not _uses_faulthandler_timer(item.config):
+            self._timer.enter_context(_exiting_after(limit_s + EXIT_AFTER_S, stderr))
         self._timer.enter_context(time_limit(limit_s, unblock))
 
     def cancel(self) -> None:
@@ -139,6 +156,84 @@ class TimeLimits:
 
 
 TIME_LIMITS = pytest.StashKey[TimeLimits]()
+
+
+@contextmanager
+def _on_hold(postpone: Callable[[float], None]) -> Iterator[None]:
+    freezes.CLOCK.hold_listeners.append(postpone)
+    try:
+        yield
+    finally:
+        freezes.CLOCK.hold_listeners.remove(postpone)
+
+
+@contextmanager
+def _exiting_after(seconds: float, stderr: int) -> Iterator[None]:
+    """Print all stacks and exit if the block outlasts `seconds`. Unlike a thread, this timer needs no GIL."""
+    due_s = freezes.CLOCK.read().awake_s + seconds
+    lock = locks.RLock()
+    has_ended = False
+
+    def start_timer(_held_s: float = 0.0) -> None:
+        left_s = max(due_s - freezes.CLOCK.read().awake_s, SIGNAL_INTERVAL_S)
+        with lock:
+            if not has_ended:
+                faulthandler.dump_traceback_later(left_s, file=stderr, exit=True)
+
+    start_timer()
+    try:
+        with _on_hold(start_timer):
+            yield
+    finally:
+        with lock:
+            has_ended = True
+            faulthandler.cancel_dump_traceback_later()
+
+
+def _postpone_pytest_timeout(seconds: float) -> None:
+    """Add `seconds` to the timer of pytest-timeout, which is an alarm or a thread."""
+    left_s, _ = signal.getitimer(signal.ITIMER_REAL)
+    if left_s and getattr(signal.getsignal(signal.SIGALRM), "__module__", "") == PYTEST_TIMEOUT:
+        signal.setitimer(signal.ITIMER_REAL, left_s + seconds)
+    for timer in threading.enumerate():
+        if isinstance(timer, threading.Timer) and timer.name.startswith(PYTEST_TIMEOUT):
+            if not isinstance(timer.function, _PostponedCall):
+                timer.function = _PostponedCall(timer.function, timer.finished)
+            timer.function.delay_s += seconds
+
+
+class _PostponedCall:
+    """The function of a `threading.Timer`, with a further delay that may grow until it has passed."""
+
+    def __init__(self, function: Callable[..., object], cancelled: threading.Event) -> None:
+        self.delay_s = 0.0
+        self._function = function
+        self._cancelled = cancelled
+
+    def __call__(self, *arguments: object) -> None:
+        waited_s = 0.0
+        while (left_s := self.delay_s - waited_s) > 0 or freezes.is_held():
+            pause_s = max(left_s, freezes.TICK_S)
+            if self._cancelled.wait(pause_s):
+                return
+            waited_s += pause_s
+        self._function(*arguments)
+
+
+@contextmanager
+def _pytest_timeout_despite_debugger() -> Iterator[None]:
+    """Keep pytest-timeout active under pdb and pydevd. It would turn itself off for good, and end no later hang."""
+    plugin: Any = sys.modules.get(PYTEST_TIMEOUT)
+    is_debugging = getattr(plugin, "is_debugging", None)
+
+    def has_other_debugger(*arguments: object) -> bool:
+        is_known = python_debuggers.has_pydevd() or getattr(plugin, "SUPPRESS_TIMEOUT", False)  # Set by pdb.
+        return not is_known and bool(is_debugging and is_debugging(*arguments))
+
+    with pytest.MonkeyPatch.context() as patch, python_debuggers.watched():
+        if is_debugging:
+            patch.setattr(plugin, "is_debugging", has_other_debugger)
+        yield
 
 
 def _has_own_timeout(item: pytest.Item) -> bool:

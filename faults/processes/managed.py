@@ -30,6 +30,7 @@ from faults import freezes, locks
 from faults.errors import UserError
 from faults.host import host
 from faults.processes import proc, supervisor
+from faults.processes.debuggers import debugger_of
 from faults.processes.private_multiprocessing import CONTEXT, Finalize, start_forkserver, wait
 from faults.processes.signal_monitor import SignalMonitor
 from faults.processes.signals import SIGNAL_EXIT_BASE, postponed
@@ -169,6 +170,8 @@ class ManagedProcess:
         self._is_paused_by_user = False
         self.is_halted = False
         """Whether the bench has sent SIGSTOP, and has not resumed the program since."""
+        self.hold: freezes.Hold | None = None
+        """The hold of the user's debugger on the program. Its owner detects and sets it."""
         self._signal_monitor = SignalMonitor()
         self._died_s: dict[int, float] = {}
         """The time at which each descendant was first seen dead after a signal from this process."""
@@ -205,7 +208,7 @@ class ManagedProcess:
 
     @property
     def paused(self) -> bool:
-        """Whether the program is stopped: by `pause`, by a signal from elsewhere, or by the user's debugger."""
+        """Whether the program is stopped: by `pause`, or by a signal from elsewhere."""
         if self._is_paused_by_user:
             return self.alive and self._has_stopped_process()
         state = host.state(self.pid) if self.alive else None
@@ -269,11 +272,9 @@ class ManagedProcess:
         if self._is_paused_by_user:
             has_resumed = not self._has_stopped_process() and not self.is_exiting
             return signal.SIGCONT if has_resumed else None
-        pids = self._recent_pids()
+        pids = self.recent_pids()
         if self._is_paused:
             return signal.SIGCONT if any(map(_has_resumed, pids)) else None
-        if any(map(_is_at_breakpoint, pids)):
-            return signal.SIGSTOP
         if self.is_halted or signal.SIGSTOP in self._own_signals():
             return None
         if signal.SIGSTOP in self._signals_to_descendants():
@@ -281,9 +282,10 @@ class ManagedProcess:
         return signal.SIGSTOP if proc.STOPPED in map(host.state, pids) else None
 
     def _has_stopped_process(self) -> bool:
-        return any(host.state(pid) in (proc.STOPPED, proc.STOPPED_BY_TRACER) for pid in self._recent_pids())
+        return any(host.state(pid) in (proc.STOPPED, proc.STOPPED_BY_TRACER) for pid in self.recent_pids())
 
-    def _recent_pids(self) -> list[int]:
+    def recent_pids(self) -> list[int]:
+        """Return `pids` as of at most `TREE_AGE_S` ago."""
         if time.monotonic() >= self._tree_due_s:
             self._tree = self.pids()
             self._tree_due_s = time.monotonic() + TREE_AGE_S
@@ -329,8 +331,9 @@ class ManagedProcess:
 
     def resume(self) -> None:
         pids = self.pids()
-        if self._is_paused_by_user:  # The user's debugger would stop at the signal.
-            pids = [pid for pid in pids if not proc.is_traced(pid)]
+        is_stopped_by_bench = (self._is_paused or self.is_halted) and not self._is_paused_by_user
+        if not is_stopped_by_bench:  # The user's debugger would stop at the signal.
+            pids = [pid for pid in pids if not debugger_of(pid)]
         self._is_paused = False
         self._is_paused_by_user = False
         self.is_halted = False
@@ -348,6 +351,7 @@ class ManagedProcess:
         """Send SIGTERM to all processes, and SIGKILL after `grace_s`. Return whether SIGKILL was needed.
 
         `request_exit` runs first. If it returns True, the program gets another `grace_s` to exit before SIGTERM.
+        The time starts anew after a debugger has held the program, also in a `freezes.user_request`.
         """
         with contextlib.suppress(OSError):  # The processes may be gone.
             self._control.sendall(supervisor.DRAIN)
@@ -357,6 +361,8 @@ class ManagedProcess:
         supervisor.send_signal(self.pids(), signal.SIGTERM)
         deadline = freezes.awake_s() + grace_s
         while self.alive:
+            if hold := self.hold:
+                deadline = freezes.awake_s() + (0 if hold.is_abandoned else grace_s + RESUME_EVERY_S)
             left_s = deadline - freezes.awake_s()
             if left_s <= 0:
                 break
@@ -424,13 +430,6 @@ def _has_resumed(pid: int) -> bool:
     # A thread that finishes an fsync runs in the kernel, while the others have stopped.
     states = set(map(proc.state, host.threads(pid))) or {host.state(pid)}
     return proc.SLEEPING in states and states.isdisjoint(proc.HALTED)
-
-
-def _is_at_breakpoint(pid: int) -> bool:
-    """Return whether a debugger has stopped all threads. A tool such as strace stops each only for a moment."""
-    if host.state(pid) != proc.STOPPED_BY_TRACER:
-        return False
-    return set(map(proc.state, host.threads(pid))) == {proc.STOPPED_BY_TRACER}
 
 
 def _is_halted(pid: int) -> bool:
@@ -508,7 +507,7 @@ def redirect_output(output: Path) -> None:
 
 
 def _wait_for(readable: socket.socket | int, timeout_s: float | None) -> None:
-    """Wait until `readable` has data, or for `timeout_s`, not counting time in which this process was suspended."""
+    """Wait until `readable` has data, or for `timeout_s`, not counting freezes and holds."""
     began_s = freezes.awake_s()
     left_s = timeout_s
     while not wait([readable], left_s) and timeout_s is not None:

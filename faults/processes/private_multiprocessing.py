@@ -13,6 +13,7 @@ from typing import Any
 
 from faults.processes.private_api import replace
 from faults.processes.signals import TERMINATION_SIGNALS
+from faults.python_debuggers import children_detached
 from faults.unpatched import private_import, time
 
 VERSION = "the multiprocessing of Python 3.11 to 3.14"
@@ -46,7 +47,8 @@ def _spawn_interpreter(program: bytes, argv: Sequence[str], descriptors: Sequenc
     packages = str(Path(__file__).parents[__name__.count(".")])
     set_path = f"import sys; sys.path[:] = [{packages!r}, *sys.path, *{list(map(str, sys.path))}]"
     arguments: list[Any] = [*python, "-P", option, f"{set_path}; {code}"]
-    return util.spawnv_passfds(program, arguments, descriptors)
+    with children_detached():
+        return util.spawnv_passfds(program, arguments, descriptors)
 
 
 def _preparation_data(_name: str) -> dict[str, Path]:

@@ -73,5 +73,7 @@ def handles(pid: int, number: int) -> bool:
     return mask is not None and bool(int(mask[1], 16) >> (number - 1) & 1)
 
 
-def is_traced(pid: int) -> bool:
-    return re.search(rb"^TracerPid:\s*[1-9]", read(f"{pid}/status"), re.MULTILINE) is not None
+def tracer(pid: int) -> int:
+    """Return the ID of the thread that traces a process, or 0."""
+    found = re.search(rb"^TracerPid:\s*(\d+)", read(f"{pid}/status"), re.MULTILINE)
+    return int(found[1]) if found else 0

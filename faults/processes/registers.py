@@ -8,6 +8,7 @@ from typing import NamedTuple
 import psutil
 
 from faults import freezes
+from faults.processes import proc
 
 STOP_DEADLINE_S = 1.0
 STOP_POLL_S = 0.001
@@ -21,6 +22,9 @@ class Registers(NamedTuple):
 @contextlib.contextmanager
 def stopped(process: psutil.Process) -> Iterator[list[Registers]]:
     """Stop the process during the block. Yield each thread's registers, or an empty list if one keeps running."""
+    if proc.tracer(process.pid):  # It would intercept the signal, and a debugger would wait for its user.
+        yield []
+        return
     was_paused = process.status() == psutil.STATUS_STOPPED
     process.suspend()
     try:

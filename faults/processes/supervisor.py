@@ -18,7 +18,7 @@ from collections.abc import Iterable
 from typing import NoReturn
 
 from faults.host import host
-from faults.processes import lifeline
+from faults.processes import lifeline, proc
 from faults.processes.shared_memory import SharedMemory
 
 FIRST_POLL_S = 0.1
@@ -97,10 +97,11 @@ class _Supervisor:
                 ready, _, _ = select.select([self._child_exited], [], [], KILL_POLL_S)
                 if ready:
                     os.read(self._child_exited, select.PIPE_BUF)
+                elif all(map(_is_left_to_tracer, _own_descendants())) and self._reap():
+                    break
         if self._memory:
             self._memory.remove()
-        assert self._exit_code is not None
-        return self._exit_code
+        return -signal.SIGKILL if self._exit_code is None else self._exit_code
 
     def _wait(self) -> None:
         """Wait until the program exits or the bench requests a kill. In a graceful stop, wait for descendants too."""
@@ -153,6 +154,11 @@ class _Supervisor:
 
 def _own_descendants() -> list[int]:
     return descendants(os.getpid())
+
+
+def _is_left_to_tracer(pid: int) -> bool:
+    """Return whether a killed process only waits for its tracer to reap it, which a debugger at its prompt does not."""
+    return bool(proc.tracer(pid)) and all(proc.state(thread) in proc.HALTED for thread in proc.threads(pid))
 
 
 def _exit_with(code: int) -> NoReturn:

@@ -23,6 +23,7 @@ import psutil
 from faults.host import host
 from faults.processes import proc
 from faults.processes.registers import stopped
+from faults.python_debuggers import children_detached
 from faults.unpatched import time
 
 
@@ -143,7 +144,7 @@ def why_unavailable() -> str | None:
     if platform.machine() not in PROCESSORS:
         return f"clock jumps use machine code for x86-64 or arm64, and this is {platform.machine()}"
     argv = [sys.executable, "-ISuc", "import sys, time; print(); sys.stdin.read(); print(time.time())"]
-    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as child:
+    with children_detached(), subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as child:
         assert child.stdout is not None
         child.stdout.readline()
         try:

@@ -21,6 +21,7 @@ from bench.core.case import Plan
 from bench.core.errors import WaitTimeoutError
 from bench.runs import store
 from bench.runs.manifest import Manifest, RunKind
+from faults import freezes
 from faults.processes.private_multiprocessing import CONTEXT
 
 TOYS = Path(__file__).with_name("toys")
@@ -65,7 +66,7 @@ def time_out_when(is_stuck: Callable[[], object], monkeypatch: pytest.MonkeyPatc
     def awake_s() -> float:
         return time.monotonic() + (next(skips_s) if is_stuck() else 0)
 
-    monkeypatch.setattr("bench.backends.live.waiting.freezes", SimpleNamespace(awake_s=awake_s))
+    monkeypatch.setattr("bench.backends.live.waiting.freezes", SimpleNamespace(awake_s=awake_s, read=freezes.read))
 
 
 def has_exited(pid: int) -> bool:

@@ -4,6 +4,8 @@ import math
 import random
 import threading
 from collections.abc import Callable, Sequence
+from contextvars import copy_context
+from functools import partial
 
 from bench.cluster.backend.protocol import ClientGroup
 from bench.core.errors import ClusterStoppedError, NoSuchNodeError
@@ -57,9 +59,9 @@ class LiveClientGroup(ClientGroup):
 
     def start(self, *, at_once: bool = False) -> None:
         for client in self._clients:
-            thread = threading.Thread(
-                target=self._run, args=(client, at_once), name=f"client-{client.number}", daemon=True
-            )
+            # With the context, the clients of a `freezes.user_request` do not wait for a debugger.
+            run = partial(copy_context().run, self._run, client, at_once)
+            thread = threading.Thread(target=run, name=f"client-{client.number}", daemon=True)
             self._threads.append(thread)
             thread.start()
 
@@ -85,6 +87,9 @@ class LiveClientGroup(ClientGroup):
         outage_since_s = math.inf
         # `at_once` guarantees one request, because admin clients are often stopped right after they start.
         while client.next_request is not None and (at_once or not self._stopping.is_set()):
+            if freezes.is_held() and not at_once:
+                self._stopping.wait(freezes.TICK_S)
+                continue
             at_once = False
             sent_s = freezes.awake_s()
             is_served = self._send(client, client.next_request)

@@ -1,6 +1,7 @@
 """The processes of a live cluster: starts, stops, and the reaction to nodes that exit by themselves."""
 
 import contextlib
+import contextvars
 import threading
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
@@ -10,6 +11,7 @@ from functools import partial
 from typing import Literal, TypeVar
 
 from bench.backends.live.application import LiveApplication, resolve_launch
+from bench.backends.live.debuggers import Debuggers
 from bench.backends.live.joins import JoinManager
 from bench.backends.live.links import LiveLinks
 from bench.backends.live.log import last_lines
@@ -30,7 +32,7 @@ from faults.kinds import Kill, Pause, Shutdown
 from faults.kinds.base import Trigger
 from faults.kinds.mechanisms import Launch, Processes
 from faults.nodes import DOWN, NodeState
-from faults.processes.managed import pause_all, pause_all_but_helpers
+from faults.processes.managed import ManagedProcess, pause_all, pause_all_but_helpers
 
 T = TypeVar("T")
 OnCrash = Literal["raise", "restart", "ignore"]
@@ -65,6 +67,7 @@ class LiveProcesses(Processes):
         self._joins = joins
         self._state = state
         self.triggers = Triggers(nodes, self.faults, state.timeline)
+        self.debuggers = Debuggers(self._running_programs, state.timeline.clock)
         self._on_crash: OnCrash = "raise"
         self._pending_crashes: list[Exited] = []
         self._restarts = Counter[str]()
@@ -90,7 +93,7 @@ class LiveProcesses(Processes):
         return self.program(node).pid is not None
 
     def is_running(self, node: str) -> bool:
-        return self.program(node).state == "running"
+        return self.program(node).is_running
 
     def program(self, name: str) -> LiveNode | LiveApplication:
         return self._applications.get(name) or self._nodes[name]
@@ -113,6 +116,11 @@ class LiveProcesses(Processes):
     def _incarnations(self, nodes: Iterable[str]) -> list[RunningNode]:
         incarnations = [self.program(node).incarnation for node in nodes]
         return [incarnation for incarnation in incarnations if incarnation is not None]
+
+    def _running_programs(self) -> Iterator[tuple[str, ManagedProcess]]:
+        for program in (*self._nodes.values(), *self.applications.values()):
+            if incarnation := program.incarnation:
+                yield program.name, incarnation.process
 
     # Starting and stopping
 
@@ -144,7 +152,7 @@ class LiveProcesses(Processes):
 
         def stop_all() -> None:
             with ThreadPoolExecutor(len(nodes), "shutdown") as threads:
-                stops = [threads.submit(program.stop_gracefully) for program in others]
+                stops = [threads.submit(contextvars.copy_context().run, program.stop_gracefully) for program in others]
                 first.stop_gracefully()  # In this thread, where a time limit can interrupt it.
             for stop in stops:
                 stop.result()
@@ -212,6 +220,8 @@ class LiveProcesses(Processes):
             application.start()
 
     def finish_application(self, name: str) -> None:
+        if self._state.lifecycle.is_open:
+            self.debuggers.wait()
         with self.faults.lock:
             self._applications[name].is_finished = True
             self._kill_or_reap(name)
@@ -373,11 +383,16 @@ class LiveProcesses(Processes):
 
     def announcements(self) -> Iterator[str]:
         """Yield a message for each signal from the user and each node that has exited by itself since the last call."""
-        with self.faults.lock:  # The bench holds it from its own kill until it has reaped the node.
+        # The bench holds the lock from its own kill until it has reaped the node. A debugger can prolong a shutdown.
+        if not self.faults.lock.acquire(blocking=False):
+            return
+        try:
             for name in [name for name, node in self._nodes.items() if node.has_exited]:
                 self._adopt_signal(name)
             signals, self._unannounced = self._unannounced, []
             exited = {name: node.incarnation for name, node in self._nodes.items() if node.has_exited}
+        finally:
+            self.faults.lock.release()
         yield from (f"{signalled.node} {signalled.phrase}" for signalled in signals)
         for name, incarnation in exited.items():
             if incarnation is not None and self._announced.get(name) is not incarnation:

@@ -4,6 +4,7 @@ import psutil
 
 from bench.backends.live.state import LiveState
 from bench.systems.protocol import RunningNode
+from faults import freezes
 from faults.active import ActiveFaults
 from faults.nodes import NodeState
 from faults.processes import wall_clock
@@ -53,7 +54,15 @@ class LiveProgram:
         incarnation = self.incarnation
         if incarnation is None or not incarnation.process.alive:
             return "down"
-        return "paused" if incarnation.process.paused else "running"
+        return "paused" if incarnation.process.hold or incarnation.process.paused else "running"
+
+    @property
+    def is_running(self) -> bool:
+        """Whether the program runs. For a thread that waits for debuggers, a hold does not change that."""
+        incarnation = self.incarnation
+        if incarnation and incarnation.process.hold and freezes.is_held():
+            return incarnation.process.alive and not incarnation.process.paused
+        return self.state == "running"
 
     @property
     def has_exited(self) -> bool:

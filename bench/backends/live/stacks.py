@@ -3,7 +3,7 @@
 import threading
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
+from contextvars import copy_context
 
 from bench.backends.live.node import LiveNode
 from bench.backends.live.processes import LiveProcesses
@@ -16,6 +16,7 @@ from bench.core.verdict import Verdict
 from bench.systems.stacks.python import has_event_loop
 from bench.systems.stacks.runtimes import Dump, dump_of
 from bench.systems.stacks.threads import NoStacksError, as_text, counted_stacks, from_text
+from faults import freezes
 from faults.phrases import counted
 
 POLL_S = 0.25
@@ -43,7 +44,8 @@ class LiveStacks(Stacks):
         # A dump may stop a process for a moment, which must not end a pause or look like the user's signal.
         with self._processes.faults.lock, ThreadPoolExecutor(thread_name_prefix="stacks") as threads:
             running = [node for node in nodes or self._nodes if self._processes.is_running(node)]
-            return list(threads.map(partial(self.dump_node, dump_reason), running))
+            dumps = [threads.submit(copy_context().run, self.dump_node, dump_reason, node) for node in running]
+            return [dump.result() for dump in dumps]
 
     def dump_node(self, dump_reason: DumpReason, name: str) -> StacksDumped:
         """Dump a node's stacks to a file, record that in the timeline, and return the record.
@@ -53,9 +55,11 @@ class LiveStacks(Stacks):
         node = self._nodes[name]
         at_s = self._state.now_s
         try:
-            text = self._state.system.stacks(node.plan)
-            may_stop = dump_reason is not DumpReason.HEALTH
-            threads, problems = dump_of(node.pids(), may_stop=may_stop) if text is None else Dump(from_text(text), [])
+            with self._processes.debuggers.ignoring(name):
+                text = self._state.system.stacks(node.plan)
+                may_stop = dump_reason is not DumpReason.HEALTH
+                dump = dump_of(node.pids(), may_stop=may_stop) if text is None else Dump(from_text(text), [])
+            threads, problems = dump
         except NoStacksError as error:
             dumped = StacksDumped(at_s, name, dump_reason, problem=str(error))
         else:
@@ -72,7 +76,8 @@ class LiveStacks(Stacks):
             if not self._processes.is_running(name):
                 return []
             try:
-                threads, problems = dump_of(self._processes.program(name).pids())
+                with self._processes.debuggers.ignoring(name):
+                    threads, problems = dump_of(self._processes.program(name).pids())
             except NoStacksError as error:
                 return [f"no stacks of {name}: {error}"]
         lines = []
@@ -88,6 +93,8 @@ class LiveStacks(Stacks):
         state = self._state
         pause_s = POLL_S
         while not stopping.wait(pause_s) and len(self._outages_s) < MAX_OUTAGES:
+            if freezes.is_held():
+                continue
             since_s = state.now_s
             results = healthy_majority_is_available(state.evidence()) if self._are_requests_failing() else []
             pause_s = max(POLL_S, (state.now_s - since_s) / CHECK_SHARE)

@@ -1,6 +1,7 @@
 """The state that all parts of a live cluster share."""
 
 from collections.abc import Collection
+from dataclasses import replace
 from pathlib import Path
 from typing import Protocol
 
@@ -69,21 +70,27 @@ class LiveState(ClusterState):
         self._freezes_lock = locks.Lock()
 
     def read_clock(self) -> tuple[float, float]:
-        """Return the seconds since the run began, and the total seconds that the bench was frozen, as by a suspend."""
-        monotonic_s, frozen_s = freezes.CLOCK.read()
-        return monotonic_s - self.recording.zero_s, frozen_s
+        """Return the seconds since the run began, and the total seconds of freezes and holds for this thread."""
+        reading = freezes.read()
+        return reading.now_s - self.recording.zero_s, reading.frozen_s + reading.held_s
 
     def evidence(self) -> Evidence:
-        if self.lifecycle.is_open:
-            self.record_freezes()  # The caller may have woken up before the watchdog.
-        return super().evidence()
+        if not self.lifecycle.is_open:
+            return super().evidence()
+        self.record_freezes()  # The caller may have woken up before the watchdog.
+        hold = freezes.CLOCK.current_hold
+        evidence = super().evidence()
+        return replace(evidence, timeline=(*evidence.timeline, self._as_record(hold))) if hold else evidence
 
     def record_freezes(self) -> None:
-        zero_s = self.recording.zero_s
         with self._freezes_lock:
             for freeze in freezes.periods()[self._freezes_noted :]:
                 self._freezes_noted += 1
-                self.timeline.record(BenchFroze(freeze.until_s - zero_s, freeze.since_s - zero_s, freeze.lasted_s))
+                self.timeline.record(self._as_record(freeze))
+
+    def _as_record(self, freeze: freezes.Freeze) -> BenchFroze:
+        zero_s = self.recording.zero_s
+        return BenchFroze(freeze.until_s - zero_s, freeze.since_s - zero_s, freeze.lasted_s, freeze.held)
 
     def discard_old_evidence(self) -> None:
         """Drop operations and timeline records older than `retention_s` from memory only. Call this periodically."""

@@ -24,15 +24,22 @@ def wait_until(
     *,
     describe: Callable[[], str] | None = None,
     spent_s: float = 0.0,
+    restarts_after_hold: bool = False,
 ) -> T:
     """Poll `condition` and return its first truthy value. `spent_s` seconds of `timeout_s` have already passed.
 
     Raises WaitTimeoutError. For its message, `what` describes the condition and `describe` returns the current state.
+    With `restarts_after_hold`, the whole `timeout_s` remains after a debugger has let go.
     """
     polled_s = freezes.awake_s()
     deadline_s = polled_s + timeout_s - spent_s
     pause_s = FIRST_PAUSE_S
+    held_s = freezes.read().held_s
     while not (result := condition()):
+        now = freezes.read()
+        if restarts_after_hold and now.held_s > held_s:
+            held_s = now.held_s
+            deadline_s = now.awake_s + timeout_s
         if freezes.awake_s() > deadline_s:
             last_status = describe() if describe is not None else ""
             raise WaitTimeoutError(f"timed out after {timeout_s:g} s waiting until: {what}", last_status)

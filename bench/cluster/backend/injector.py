@@ -230,6 +230,13 @@ class Injector:
         handle = Handle(partial(faults.remove, effect=fault.effect), lambda _: None)
         self._add(Injection(number, fault, nodes, handle, by_command=True))
 
+    def record_hold(self, node: str, since_s: float) -> Callable[[], None]:
+        """Record that a debugger has paused a node, and return a function that records the end. No heal ends it."""
+        backend = self._backend
+        number = next(self._numbers)
+        backend.timeline.record(FaultBegan(since_s, number, Pause(node), (node,), by_debugger=True))
+        return lambda: backend.timeline.record(FaultEnded(backend.now_s, number, (node,)))
+
     def heal(self, targets: Collection[Target], selects: Callable[[Fault], bool]) -> None:
         """End the faults on `targets` for which `selects` is true, even those of open ``with`` blocks."""
         self.keep_on_failure.run_deferred()
@@ -314,6 +321,8 @@ class Injector:
         backend.state.require(*fault.all_needs)
         if fault.kind in backend.left_out:  # Shrinking runs a round without a fault that it needs.
             return Injection(next(self._numbers), fault, (), Handle(lambda _: None, lambda _: None))
+        if not isinstance(fault, LinkFault):
+            backend.wait_for_debuggers()
         if resolve == self.resolve:  # A schedule chooses its followers by itself.
             fault = self.with_named_followers(fault)
         if fault.on:

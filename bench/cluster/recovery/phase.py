@@ -133,10 +133,13 @@ class RecoveryPhase:
         timeout_s = factor * deadline_s + delays_s
         self._last_attempt = RecoveryAttempt(backend, self._workload, self._began, timeout_s)
         self._served_s = None
+        since_s = backend.now_s
         try:
             self._served_s = self._last_attempt.run()
         except RecoveryError as error:
-            return error.failure
+            # The hold may have cost the cluster its leader, so what was left of the deadline proves nothing.
+            was_held = any(began.by_debugger for began in select(backend.timeline.since(since_s), FaultBegan))
+            return self._run_checks(factor) if was_held else error.failure
         return None
 
     def _retry_checks(self, factor: int = 1) -> RecoveryFailure | None:

@@ -15,7 +15,7 @@ from bench.checkers.liveness import IDLE_SHARE, PROOF_DEADLINES
 from bench.checkers.service import ACCESSES, service_periods
 from bench.cluster.backend.protocol import Backend, ClientGroup
 from bench.cluster.recovery.probes import PROBES_PER_DEADLINE, is_cut_off, probe_targets, single_write
-from bench.core.analysis.periods import fault_periods
+from bench.core.analysis.periods import awake_between, fault_periods
 from bench.core.operations import Access, Operation
 from bench.core.timeline import Probed, Record, RecoveryBegan, RecoveryFinished, ScenarioEnded, ShardsFound
 from bench.core.workload import OpGenerator, Rate, Workload, shard_keys, until_done
@@ -139,7 +139,10 @@ class ServiceProbes:
             since_s = self._served_s.setdefault((access, key), max(self._polled_s, self._began_s))
         else:
             since_s = self._requested_s(access, key)
-        unserved_s = now_s - min([since_s, *self._calls_since_s(access, key)])
+        since_s = min([since_s, *self._calls_since_s(access, key)])
+        if now_s - since_s < self._overdue_after_s:
+            return 0.0
+        unserved_s = awake_between(self._backend.timeline, since_s, now_s)
         return unserved_s if unserved_s >= self._overdue_after_s else 0.0
 
     def _calls_since_s(self, access: Access, key: str) -> list[float]:

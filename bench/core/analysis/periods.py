@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from bench.core.evidence import Evidence
 from bench.core.timeline import (
+    HELD,
     BenchFroze,
     FaultBegan,
     FaultEnded,
@@ -42,6 +43,7 @@ class Period(NamedTuple):
     """None for a node that was down, for whatever reason."""
     hits: Hits | None = None
     """How much the fault affected, such as packets, on all the targets on which it ended at that moment."""
+    by_debugger: bool = False
 
     @property
     def kind(self) -> str:
@@ -58,6 +60,8 @@ class Period(NamedTuple):
 
     @property
     def state(self) -> str:
+        if self.by_debugger:
+            return HELD
         return "down" if self.fault is None else self.fault.state
 
     @property
@@ -89,7 +93,8 @@ def fault_periods(timeline: Iterable[Record]) -> list[Period]:
     for record in timeline:
         if isinstance(record, FaultBegan):
             for target in record.targets:
-                periods[record.number, target] = Period(record.at_s, math.inf, target, record.fault)
+                period = Period(record.at_s, math.inf, target, record.fault, by_debugger=record.by_debugger)
+                periods[record.number, target] = period
         elif isinstance(record, FaultEnded):
             for target in record.targets:
                 key = record.number, target
@@ -150,7 +155,7 @@ def _traced_stops(evidence: Evidence) -> Iterator[Stopped]:
 
 
 def after_awake(timeline: Iterable[Record], since_s: float, seconds: float) -> float:
-    """Return `since_s` plus `seconds`, postponed by the time for which the bench's process froze in between."""
+    """Return `since_s` plus `seconds`, postponed by the time for which the bench froze or waited for a debugger."""
     due_s = since_s + seconds
     for freeze in select(timeline, BenchFroze):
         if since_s < freeze.at_s and freeze.since_s < due_s:
@@ -159,7 +164,7 @@ def after_awake(timeline: Iterable[Record], since_s: float, seconds: float) -> f
 
 
 def awake_between(timeline: Iterable[Record], since_s: float, until_s: float) -> float:
-    """Return the length of the interval in seconds, minus the time for which the bench's own process was frozen."""
+    """Return the length of the interval in seconds, minus the time for which the bench froze or awaited a debugger."""
     overlaps_s = (min(freeze.at_s, until_s) - max(freeze.since_s, since_s) for freeze in select(timeline, BenchFroze))
     return until_s - since_s - sum(overlap_s for overlap_s in overlaps_s if overlap_s > 0)
 

@@ -195,7 +195,7 @@ def _of_fault(record: FaultBegan | FaultEnded, began: FaultBegan) -> Iterator[Ev
     is_start = record is began
     if fault.IS_INSTANT and is_start:
         return  # One event shows it, and only the record of its end has the hits.
-    state = fault.state if is_start or _is_irreversible(fault) else f"no longer {fault.state}"
+    state = began.state if is_start or _is_irreversible(fault) else f"no longer {began.state}"
     hits = record.hits if isinstance(record, FaultEnded) else None
     if hits and hits.unit != NODE and hits.is_counted:
         state += f"; that had affected {counted(hits.amount, hits.unit)}"

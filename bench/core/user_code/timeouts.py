@@ -1,4 +1,4 @@
-"""Time limits for arbitrary code. They do not count the time for which the machine freezes.
+"""Time limits for arbitrary code. They count neither freezes of the machine nor time in a debugger.
 
 A user's test or round may block or loop forever. A watchdog thread sends the main thread a signal whose handler
 raises. That interrupts sleeps, waits for locks, sockets and processes, and any Python code.
@@ -16,7 +16,7 @@ from collections.abc import Callable, Collection, Iterator
 from signal import signal as set_handler  # A test may still have patched it when its teardown begins.
 from types import FrameType, TracebackType
 
-from faults import freezes
+from faults import freezes, python_debuggers
 from faults.keep_on_failure import handled_errors
 from faults.unpatched import time
 
@@ -70,15 +70,16 @@ def time_limits(seconds: float, unblock: Callable[[], None] | None = None) -> It
     interrupter = _Interrupter(seconds, unblock)
     watchdog = threading.Thread(target=interrupter.watch, name="time limit", daemon=True)
     previous_handler = set_handler(SIGNAL, interrupter.on_signal)
-    try:
-        watchdog.start()
-        yield interrupter.limit
-    finally:
-        interrupter.block = None
-        interrupter.ended.set()
-        if watchdog.is_alive():  # Ctrl-C may have interrupted its start.
-            watchdog.join()
-        set_handler(SIGNAL, previous_handler)
+    with python_debuggers.watched():
+        try:
+            watchdog.start()
+            yield interrupter.limit
+        finally:
+            interrupter.block = None
+            interrupter.ended.set()
+            if watchdog.is_alive():  # Ctrl-C may have interrupted its start.
+                watchdog.join()
+            set_handler(SIGNAL, previous_handler)
 
 
 @contextlib.contextmanager
@@ -146,8 +147,7 @@ def _main_traceback() -> TracebackType | None:
 
 class _TimedBlock:
     def __init__(self) -> None:
-        self._began_s = time.monotonic()
-        self._began_awake_s = freezes.awake_s()
+        self._began = freezes.CLOCK.read()
         self._began_cpu_s = time.process_time()
         self.is_late = False
         self.is_signal_pending = False
@@ -156,9 +156,12 @@ class _TimedBlock:
         """The call of C code that has delayed the first signal. The handler may then run on a later line."""
 
     def spent_s(self) -> float:
-        """Return the seconds used, excluding machine freezes. CPU time counts, as a held GIL looks like a freeze."""
-        busy_s = min(time.process_time() - self._began_cpu_s, time.monotonic() - self._began_s)
-        return max(freezes.awake_s() - self._began_awake_s, busy_s)
+        """Return the seconds used, without freezes and holds. CPU time counts, as a held GIL looks like a freeze."""
+        now = freezes.CLOCK.read()
+        awake_s = now.awake_s - self._began.awake_s
+        frozen_s = now.frozen_s - self._began.frozen_s
+        busy_s = min(time.process_time() - self._began_cpu_s, awake_s + frozen_s)
+        return max(awake_s, busy_s)
 
 
 class _Interrupter:
@@ -202,9 +205,12 @@ class _Interrupter:
 
     def watch(self) -> None:
         while not self.ended.is_set():
+            python_debuggers.maintain()
             block = self.block
             left_s = self._seconds - block.spent_s() if block else self._seconds
-            if block and left_s <= 0:
+            if freezes.is_held():
+                freezes.wait(self.ended, freezes.TICK_S)
+            elif block and left_s <= 0:
                 if block.is_signal_pending and self._unblock:
                     if not block.was_interrupted:
                         block.blocked_at = _main_traceback()

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from bench.core import steps
 from bench.core.analysis.membership import Membership
-from bench.core.analysis.periods import Period, disturbances
+from bench.core.analysis.periods import Period, disturbances, periods_of
 from bench.core.case import Plan
 from bench.core.evidence import Evidence
 from bench.core.operations import Access
@@ -54,7 +54,7 @@ def derive_steps(
     Pauses between commands become waits, but those shorter than `typing_s` are normally dropped. `violation_s` is the
     time of the run's violation. The final pause is dropped if the violation came before it.
     """
-    signals = [_as_command(signalled, evidence) for signalled in evidence.records(Signalled)]
+    signals = [_as_command(signalled, evidence) for signalled in _signals(evidence)]
     records = sorted([*_with_responses(evidence), *signals], key=lambda record: record.since_s)
     records = [record for record in records if not _never_fired(record, evidence)]
     if not any(record.commands for record in records):
@@ -85,6 +85,16 @@ def _with_responses(evidence: Evidence) -> Iterator[UserCommand]:
         elif isinstance(command, steps.Send):
             command = replace(command, seen="not confirmed", how="in the background")
         yield replace(record, at_s=response.at_s if response else record.at_s, commands=(command,))
+
+
+def _signals(evidence: Evidence) -> Iterator[Signalled]:
+    """Yield the user's signals, and those that have the effect of each hold by a debugger."""
+    yield from evidence.records(Signalled)
+    for pause in periods_of(evidence, Pause):
+        if pause.by_debugger and pause.target not in evidence.applications:
+            yield Signalled(pause.since_s, str(pause.target), "SIGSTOP")
+            if pause.until_s < evidence.end_s:
+                yield Signalled(pause.until_s, str(pause.target), "SIGCONT")
 
 
 def _as_command(signalled: Signalled, evidence: Evidence) -> UserCommand:
