@@ -31,7 +31,7 @@ from bench.control.dashboard.recent import WINDOW_S
 from bench.control.lifecycle import StopRequests
 from bench.control.threads import hide_from_debugger
 from bench.core.timeline import DumpReason
-from faults import locks
+from faults import freezes, locks
 from faults.errors import describe_os_error
 
 TOKEN_PATH = "/token"
@@ -112,6 +112,7 @@ class ControlServer:
 def control_app(token: str, commands: Mapping[str, CommandHandler], *blueprints: Blueprint) -> Flask:
     """Build the app that serves `commands` and `blueprints` to callers with the token. Errors are JSON."""
     app = Flask("control", static_folder=None)
+    app.wsgi_app = freezes.user_request()(app.wsgi_app)  # type: ignore[method-assign]
     app.config |= {"MAX_CONTENT_LENGTH": MAX_BODY, "TRUSTED_HOSTS": HOSTS}
     for blueprint in (page_blueprint(), *blueprints):
         app.register_blueprint(blueprint)

@@ -28,6 +28,7 @@ from bench.report.stacks import stack_lines
 from bench.systems.spec import SystemSpec
 from bench.systems.stacks.runtimes import attach_commands
 from bench.workloads.key_value.requests import Delete, Freshness, Get, Put, not_served
+from faults import freezes
 from faults.errors import UserError, require_known
 from faults.kinds import (
     FAULT_CLASSES,
@@ -87,6 +88,7 @@ class Commands:
 
         return msgspec.defstruct(name, fields, kw_only=True, forbid_unknown_fields=True), perform
 
+    @freezes.user_request()
     def status(self, *, scan_bypasses: bool = True) -> dict[str, Any]:
         """Return the state of nodes, applications, links, alerts and background clients.
 

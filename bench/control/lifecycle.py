@@ -17,6 +17,7 @@ from bench.core.timeline import Bypassed, NoPacketDrops, select
 from bench.runs import store
 from bench.runs.manifest import RunKind
 from bench.runs.store import RunState
+from faults import freezes
 from faults.errors import UserError
 from faults.unpatched import time
 
@@ -45,6 +46,7 @@ class StopRequests(queue.SimpleQueue[str]):
 
     def on_signal(self, number: int, _: object) -> None:
         self.signal_number = number
+        freezes.abandon_holds()
         self.put(f"ended by {SIGNALS[signal.Signals(number)]}")
 
     def wait(self, meanwhile: Callable[[], None] = lambda: None) -> str:
@@ -53,7 +55,9 @@ class StopRequests(queue.SimpleQueue[str]):
             meanwhile()
             # A signal that arrives just before the main thread blocks on a lock does not wake it.
             with contextlib.suppress(queue.Empty):
-                return self.get(timeout=0.1)
+                reason = self.get(timeout=0.1)
+                freezes.abandon_holds()
+                return reason
 
 
 def setup_problems(cluster: "LiveCluster", writer: str) -> Iterator[str]:
