@@ -55,12 +55,13 @@ def run_bench(
 
 
 def run_pytest(
-    folder: Path, *arguments: object, env: Mapping[str, str] | None = None
+    folder: Path, *arguments: object, env: Mapping[str, str] | None = None, input: str = ""
 ) -> subprocess.CompletedProcess[str]:
     """Run pytest with the bench's plugin in a user's folder. Here `env` adds to the environment."""
     defaults = {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "BENCH_RUNS": str(folder / "runs"), "GITHUB_STEP_SUMMARY": ""}
     environment = {**os.environ, **defaults, **(env or {})}
-    return run_python("-m", "pytest", "-q", "-p", "raft_bench.pytest_plugin", *arguments, cwd=folder, env=environment)
+    command = ("-m", "pytest", "-q", "-p", "raft_bench.pytest_plugin", *arguments)
+    return run_python(*command, cwd=folder, env=environment, input=input)
 
 
 @contextmanager

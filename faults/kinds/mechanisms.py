@@ -111,6 +111,10 @@ class Processes(abc.ABC):
     def is_running(self, node: str) -> bool:
         """Return whether the node is neither down nor paused."""
 
+    def has_debugger(self, node: str) -> bool:
+        """Return whether a debugger is attached that would intercept the signals of a pause."""
+        return False
+
     @abc.abstractmethod
     def responds(self, node: str) -> bool:
         """Return whether the node responds to requests. Raises DidNotStartError if the node has failed to start."""

@@ -82,7 +82,7 @@ def _is_at_debugpy_prompt(pid: int) -> bool:
         threads = python_threads(pid)
     except (NoStacksError, OSError):
         return False
-    return any(frame.function == DEBUGPY_PROMPT for thread in threads for frame in thread.frames)
+    return any(frame.function.endswith(DEBUGPY_PROMPT) for thread in threads for frame in thread.frames)
 
 
 class Debuggers:

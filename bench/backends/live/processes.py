@@ -32,6 +32,7 @@ from faults.kinds import Kill, Pause, Shutdown
 from faults.kinds.base import Trigger
 from faults.kinds.mechanisms import Launch, Processes
 from faults.nodes import DOWN, NodeState
+from faults.processes.debuggers import debugger_of
 from faults.processes.managed import ManagedProcess, pause_all, pause_all_but_helpers
 
 T = TypeVar("T")
@@ -94,6 +95,9 @@ class LiveProcesses(Processes):
 
     def is_running(self, node: str) -> bool:
         return self.program(node).is_running
+
+    def has_debugger(self, node: str) -> bool:
+        return any(map(debugger_of, self.program(node).pids()))
 
     def program(self, name: str) -> LiveNode | LiveApplication:
         return self._applications.get(name) or self._nodes[name]

@@ -4,7 +4,6 @@ import psutil
 
 from bench.backends.live.state import LiveState
 from bench.systems.protocol import RunningNode
-from faults import freezes
 from faults.active import ActiveFaults
 from faults.nodes import NodeState
 from faults.processes import wall_clock
@@ -54,15 +53,18 @@ class LiveProgram:
         incarnation = self.incarnation
         if incarnation is None or not incarnation.process.alive:
             return "down"
-        return "paused" if incarnation.process.hold or incarnation.process.paused else "running"
+        return "paused" if self.is_held or incarnation.process.paused else "running"
 
     @property
     def is_running(self) -> bool:
-        """Whether the program runs. For a thread that waits for debuggers, a hold does not change that."""
+        """Whether the program is neither down nor paused by a fault. A debugger's hold does not count."""
         incarnation = self.incarnation
-        if incarnation and incarnation.process.hold and freezes.is_held():
-            return incarnation.process.alive and not incarnation.process.paused
-        return self.state == "running"
+        return incarnation is not None and incarnation.process.alive and not incarnation.process.paused
+
+    @property
+    def is_held(self) -> bool:
+        incarnation = self.incarnation
+        return incarnation is not None and incarnation.process.hold is not None
 
     @property
     def has_exited(self) -> bool:

@@ -3,8 +3,8 @@
 import itertools
 import math
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
-from contextlib import ExitStack
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
 from operator import length_hint
 
 import msgspec
@@ -46,6 +46,7 @@ from bench.verdicts.checklist import (
     agreement_s,
     summarize,
 )
+from faults.links import LinkState, Mode, peer_links
 from faults.nodes import NodeState
 from faults.phrases import listed
 
@@ -408,7 +409,7 @@ class RecoveryAttempt:
         min_attempts = 1 if reported else 2 * quorum
         needed_writers = 2 if checklist.may_be_leaderless() else 1
         writers: set[str] = set()
-        with self._processes.faults.applied(order[quorum:], NodeState(paused=True)):
+        with self._silenced(order[quorum:]):
             since_s = backend.now_s
             for attempts, node in enumerate(itertools.cycle(order[:quorum]), start=1):
                 if node not in writers and self._write([node]):
@@ -423,6 +424,19 @@ class RecoveryAttempt:
             if refused:
                 raise self._error_at(refused)
         self._deadline_s = backend.deadline_s(self._timeout_s)
+
+    @contextmanager
+    def _silenced(self, nodes: Sequence[str]) -> Iterator[None]:
+        """Pause the nodes during the block. Stall the links of a debugged one: gdb stops at SIGSTOP, dlv ignores it."""
+        backend = self._backend
+        debugged = set(filter(self._processes.has_debugger, nodes))
+        paused = [node for node in nodes if node not in debugged]
+        links = [link for link in peer_links(backend.nodes) if not debugged.isdisjoint(link)]
+        with ExitStack() as faults:
+            faults.enter_context(self._processes.faults.applied(paused, NodeState(paused=True)))
+            if links:
+                faults.enter_context(backend.links.faults.applied(links, LinkState(cut=Mode.HOLD)))
+            yield
 
     def _fastest_server(self, checklist: RecoveryChecklist) -> str:
         """Return the node that accepts writes and reads fastest. It probably leads, since forwarding takes time.

@@ -1,9 +1,11 @@
-"""A freeze of the process is noticed, and no deadline counts it."""
+"""A freeze of the process is noticed, and no deadline counts it or the hold of a debugger."""
 
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
+from contextlib import contextmanager
 from types import SimpleNamespace
 
 import pytest
@@ -79,3 +81,61 @@ def test_a_timeout_is_repeated_only_after_a_freeze(freeze: Freeze) -> None:
     with pytest.raises(TimeoutError):
         freezes.retry_after_freeze(lambda: response.result(0))
     assert freezes.retry_after_freeze(receive) == "late"
+
+
+@contextmanager
+def held(name: str = "n1") -> Iterator[None]:
+    hold = freezes.Hold(name)
+    freezes.CLOCK.begin(hold)
+    try:
+        yield
+    finally:
+        freezes.CLOCK.end(hold)
+
+
+def test_overlapping_holds_are_one_period_that_the_clock_leaves_out(freeze: Freeze) -> None:
+    began_s = freezes.awake_s()
+    with held("n1"), held("the test"):
+        freeze()
+    assert freezes.awake_s() - began_s < FREEZE_S / 2
+    assert [period.held for period in freezes.periods() if period.lasted_s >= FREEZE_S] == [("n1", "the test")]
+
+
+def test_the_clock_runs_for_a_request_of_the_user(freeze: Freeze) -> None:
+    with held():
+        with freezes.user_request():
+            began_s = freezes.awake_s()
+            freeze()
+            assert freezes.awake_s() - began_s >= FREEZE_S
+            assert not freezes.is_held()
+        assert freezes.is_held()
+
+
+def test_a_timeout_is_repeated_after_each_hold(freeze: Freeze) -> None:
+    results = [None, None, "late"]
+
+    def receive() -> str:
+        if result := results.pop(0):
+            return result
+        with held():
+            freeze()
+        raise TimeoutError
+
+    assert freezes.retry_after_freeze(receive) == "late"
+
+
+def test_a_time_limit_does_not_count_the_cpu_time_of_a_hold() -> None:
+    with time_limit(0.3), held():
+        until_s = time.process_time() + 0.5
+        while time.process_time() < until_s:
+            pass
+
+
+def test_a_trace_function_is_no_hold() -> None:
+    previous = sys.gettrace()
+    sys.settrace(lambda *_: None)
+    try:
+        with pytest.raises(TimeLimitError), time_limit(0.05):
+            threading.Event().wait()
+    finally:
+        sys.settrace(previous)

@@ -523,6 +523,16 @@ def test_a_freeze_of_the_bench_is_listed_as_skipped() -> None:
     assert result.verdict is Verdict.SKIPPED
 
 
+def test_a_hold_by_a_debugger_is_named_and_hides_no_outage_that_outlasts_it() -> None:
+    hold = BenchFroze(15, 3, 12, held=("the test",))
+    stalled = [*requests(2, 3), Operation(0, "n1", PUT, LOST, 2.5, 15)]
+    assert check_history(stalled + requests(15, 17) + requests(17, 30, OK), hold).verdict is Verdict.VALID
+    assert check_history(stalled + requests(15), hold).verdict is Verdict.OUTAGE
+    assert any(
+        "a debugger held the test for 12.0 s" in result.reason for result in check_all([], evidence_of(LED, hold))
+    )
+
+
 def test_an_outage_names_the_later_ones() -> None:
     history = requests(2, 14) + requests(14, 16, OK) + requests(16)
     assert "further outages began at 16 s" in check_history(history).notes

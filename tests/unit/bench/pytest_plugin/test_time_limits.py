@@ -1,11 +1,13 @@
 """The time limit of tests with a cluster, which is shortened here."""
 
 import sys
+from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
 
 import bench.runs.runner  # noqa: F401  Before the limit changes, so that the recovery phase keeps its own.
+from tests.forked import run_pytest
 
 PREAMBLE = """
 import threading, unittest, pytest
@@ -54,13 +56,45 @@ def test_pytest_timeout_without_a_value_leaves_the_limit(pytester: pytest.Pytest
     run(pytester, "def test_it(cluster): assert is_limited()", "-p", "pytest_timeout").assert_outcomes(passed=1)
 
 
-def test_the_debugger_cancels_the_limit(pytester: pytest.Pytester) -> None:
-    test = """
-def test_it(cluster, pytestconfig):
-    pytestconfig.hook.pytest_enter_pdb(config=pytestconfig, pdb=None)
-    assert not is_limited()
+AT_PROMPT = """
+import io, pdb, time
+
+def test_it(cluster):
+    commands = io.StringIO("time.sleep(0.8)\\ncontinue\\n")
+    pdb.Pdb(stdin=commands, stdout=io.StringIO(), nosigint=True, readrc=False).set_trace()
+    print("continued")
+    {}
 """
-    run(pytester, test).assert_outcomes(passed=1)
+
+
+def test_the_limit_rests_at_the_prompt_of_pdb_and_then_ends_a_hang(
+    pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("bench.runs.specs.LIMIT_S", 0.5)
+    result = run(pytester, AT_PROMPT.format("hang()"))
+    result.stdout.fnmatch_lines(["continued"])
+    result.stdout.fnmatch_lines(["*the test did not finish within 0.5 s*"])
+
+
+def test_a_hold_postpones_the_timer_that_ends_the_process(
+    pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    start_timer = Mock()
+    monkeypatch.setattr("faulthandler.dump_traceback_later", start_timer)
+    run(pytester, AT_PROMPT.format("pass")).assert_outcomes(passed=1)
+    first, *_, last = (call.args[0] for call in start_timer.call_args_list)
+    assert last == pytest.approx(first, abs=0.5)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("method", ["signal", "thread"])
+def test_pytest_timeout_rests_at_the_prompt_of_pdb_and_then_ends_a_hang(method: str, tmp_path: Path) -> None:
+    test = "def test_it(cluster):\n  breakpoint()\n  open('continued', 'w').close()\n  hang()"
+    (tmp_path / "test_it.py").write_text(PREAMBLE + test)
+    options = ["-p", "pytest_timeout", "--timeout=1", f"--timeout-method={method}", "-o", "timeout_func_only=true"]
+    done = run_pytest(tmp_path, "--cluster-backend=simulated", *options, input="import time; time.sleep(2)\nc\n")
+    assert (tmp_path / "continued").exists(), done.stdout
+    assert "Timeout" in done.stdout
 
 
 def test_a_test_may_patch_the_installation_of_signal_handlers(pytester: pytest.Pytester) -> None:
