@@ -228,9 +228,20 @@ class LiveNode(LiveProgram):
         assert incarnation is not None
         since_s = self._timeline.clock()
         grace_s = STOP_DEADLINE_S * self._cluster.plan.settings.wait_factor
-        forced = incarnation.process.stop(grace_s, lambda: self._system.stop(self.plan), self._on_hang)
+        was_held = False
+
+        def before_kill() -> None:
+            nonlocal was_held
+            was_held = self.is_held
+            if not was_held:
+                self._on_hang()
+
+        forced = incarnation.process.stop(grace_s, lambda: self._system.stop(self.plan), before_kill)
         incarnation.drain_log()
         self.incarnation = None
+        if was_held:  # The user has stopped the bench, so the node had no chance to exit.
+            self._timeline.record(Killed(self._timeline.clock(), self.name))
+            return
         code = incarnation.process.exit_code
         printed = last_lines(self.hide(incarnation.printed()))
         exited_s = self._note_exit()

@@ -124,6 +124,20 @@ def test_a_shutdown_waits_for_the_debugger_even_if_the_user_has_requested_it(
 
 
 @needs_program("gdb")
+def test_a_held_node_that_the_user_gives_up_has_not_hung_at_its_shutdown(tmp_path: Path) -> None:
+    def scenario(cluster: Cluster) -> None:
+        write(cluster, "a")
+        with tracing(cluster, "n1", *GDB):
+            wait_for_hold()
+            freezes.abandon_holds()
+            cluster.shutdown("n1")
+
+    run = run_store(tmp_path, scenario, "{data}")
+
+    assert run.verdict is Verdict.VALID, explain(run.stored)
+
+
+@needs_program("gdb")
 def test_the_users_requests_end_during_a_hold_and_so_does_the_run_at_ctrl_c(tmp_path: Path) -> None:
     pids = []
 
