@@ -22,7 +22,16 @@ from bench.core.operations import AdminRequest, Invoke, Join, Leave, Operation, 
 from bench.core.status import NodeStatus, leader_among, members_of
 from bench.core.text import phrases
 from bench.core.text.phrases import describe_blockers
-from bench.core.timeline import DumpReason, FaultEnded, FileDamaged, StacksDumped, Triggered, UnsyncedDataLost, select
+from bench.core.timeline import (
+    HELD,
+    DumpReason,
+    FaultEnded,
+    FileDamaged,
+    StacksDumped,
+    Triggered,
+    UnsyncedDataLost,
+    select,
+)
 from bench.report.link_matrix import groups_of, link_label
 from bench.report.stacks import stack_lines
 from bench.systems.spec import SystemSpec
@@ -159,6 +168,7 @@ class Commands:
         faults = [injection.fault for injection in cluster.injector.active(node)]
         # The process's state already shows a pause, or the fault that has ended the process.
         hidden = (Pause,) if process.pid else (Pause, Stop, FailedFsync)
+        states = [fault.state for fault in faults if not isinstance(fault, hidden)]
         has_terms = cluster.supports("terms")
         has_progress = cluster.supports("applied_index")
         version = process.plan.version
@@ -169,7 +179,7 @@ class Commands:
             "node": node,
             "pid": process.pid,
             "state": process.state,
-            "faults": [fault.state for fault in faults if not isinstance(fault, hidden)],
+            "faults": [*states, HELD] if process.is_held else states,
             "version": version.name if version else None,
             "member": member,
             "members": list(status.members) if status and "addresses" not in status.inferred else None,
