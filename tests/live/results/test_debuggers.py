@@ -269,7 +269,7 @@ def under_debugpy(folder: Path) -> Iterator[tuple[subprocess.Popen[bytes], socke
 
 
 def connect_to_adapter(port_file: Path) -> socket.socket:
-    port = wait_until(lambda: port_file.exists() and port_file.read_text(), "debugpy listens")
+    port = wait_until(lambda: port_file.read_text() if port_file.exists() else "", "debugpy listens")
     return socket.create_connection(("127.0.0.1", int(port)))
 
 
