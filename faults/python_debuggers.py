@@ -87,7 +87,12 @@ def _spare_own_threads() -> None:
         frame = frames.get(thread.ident or 0)
         is_new = thread is not threading.main_thread() and not hasattr(thread, "pydev_do_not_trace")
         if is_new and frame and _is_own_thread(frame):
-            thread.pydev_do_not_trace = True  # type: ignore[attr-defined]
+            hide_from_debugger(thread)
+
+
+def hide_from_debugger(thread: threading.Thread) -> None:
+    """Keep the thread running while pydevd suspends all others at a breakpoint."""
+    thread.pydev_do_not_trace = True  # type: ignore[attr-defined]
 
 
 def _is_own_thread(innermost: FrameType) -> bool:

@@ -7,6 +7,7 @@
 * `tutorial`: shell commands in a copy of docs/tutorials/quorumdb. The `outline` of their output must match.
 * `pytest`: a pytest command on the page's files, whose output must match as for `run`.
 * `upgrade`: a pytest command on two builds of the README's database, whose output must match as for `run`.
+* `debugging`, `gdb`: the commands of the guide to debugging (tests/live/commands/test_debugging_guide.py).
 * `checkup`: the steps that `doctor` shows for the tutorial's store (tests/live/commands/test_checkup.py).
 """
 

@@ -29,10 +29,10 @@ from bench.control.commands import CommandHandler, Commands
 from bench.control.dashboard.pages import PAGE, cluster_blueprint, page_blueprint
 from bench.control.dashboard.recent import WINDOW_S
 from bench.control.lifecycle import StopRequests
-from bench.control.threads import hide_from_debugger
 from bench.core.timeline import DumpReason
 from faults import freezes, locks
 from faults.errors import describe_os_error
+from faults.python_debuggers import hide_from_debugger
 
 TOKEN_PATH = "/token"
 """Exchanges a single-use key for the token."""

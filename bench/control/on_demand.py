@@ -16,12 +16,12 @@ import msgspec
 
 from bench.backends.live.backend import LiveCluster
 from bench.control import registry
-from bench.control.threads import hide_from_debugger
 from bench.core.history import HistoryRecord
 from bench.core.timeline import AnyRecord
 from bench.runs.manifest import Manifest
 from faults.errors import UserError
 from faults.links import LOCALHOST
+from faults.python_debuggers import hide_from_debugger
 
 
 @contextlib.contextmanager

@@ -18,6 +18,7 @@ from _pytest.runner import runtestprotocol  # Pytest has no public way to run a 
 
 from bench.checkers.preconditions import why_unmet
 from bench.core.evidence import Evidence
+from bench.core.timeline import BenchFroze
 from bench.core.verdict import CheckResult, Verdict, by_precedence
 from bench.pytest_plugin.options import OPTIONS, REPLAY_INPUT
 from bench.pytest_plugin.reporting import name_in_file
@@ -170,6 +171,8 @@ class Replay:
         is_last = item is self._tests[-1]
         results = tuple(result for result in run.results if is_last or result.verdict.is_failure)
         missed = why_unmet(self._precondition, evidence()) if self._precondition else None
+        if any(freeze.held for freeze in evidence().records(BenchFroze)):
+            missed = "a debugger has changed its timing"
         self._parts.append(Attempt(0, results, missed, build, run.stored.manifest.plan))
 
     def _counts(self, item: pytest.Item) -> bool:

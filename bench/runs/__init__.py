@@ -6,5 +6,7 @@
 * `round_files`, `case_file`: the loaders of the rounds and cases that users name.
 * `scenario_replay`, `history_file`: the replay of a pytest file, and the check of a history from another tool.
 * `reproduction`: repeated attempts that decide whether a stored violation is fixed.
+* `failed_test`, `places`, `build`: the test that has failed in a run, where it failed, and on which code.
+  `repetition` and `shared_attempts` count the attempts of its replay.
 * `interactive`, `timeout_variables`: the case recorded from `up`, and the environment variables that `up` reads.
 """

@@ -7,6 +7,7 @@ the values of a few options of the bench. It cannot choose a file to import, a p
 import re
 import shlex
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 import msgspec
@@ -116,7 +117,23 @@ class FailedTest(msgspec.Struct, frozen=True, kw_only=True):
     """The tests that had used its shared cluster before, and whether each had passed."""
     violation: StoredViolation
     place: Place | None
-    """Where the test itself failed, unless a check has found the violation."""
+    """Where the test itself failed, if it did."""
+    is_own: bool
+    """Whether that failure is the `violation`. Otherwise a check has found a worse one."""
+
+    def comparable(self, results: Iterable[CheckResult]) -> list[CheckResult]:
+        """Return an attempt's results, with the signatures by which `find_in` recognizes this failure.
+
+        One bug can be a lost write in one attempt, and differing replicas in the next. If the test has also failed at
+        the same place both times, a violation of the same verdict counts as the same.
+        """
+        results = located(results, self.place)
+        if self.is_own or not any(str(result.signature) == str(self.place) for result in results):
+            return results
+        wanted = self.violation
+        return [
+            replace(each, signature=wanted.signature) if each.verdict == wanted.verdict else each for each in results
+        ]
 
     @property
     def source(self) -> str:
@@ -137,7 +154,7 @@ def find_failed_test(runs: Path, source: str) -> FailedTest:
     folder, _, test = failed.record.replay_of.partition("::")
     if folder and Path(folder, store.MANIFEST).is_file():
         original = _failure_in(store.read(Path(folder)), test)
-        if name == "last" or find_in(located(_results_of(run), original.place), original.violation):
+        if name == "last" or find_in(original.comparable(_results_of(run)), original.violation):
             return original
     return failed
 
@@ -167,8 +184,9 @@ def _failure_in(run: StoredRun, test: str) -> FailedTest:
     if not failures.get(name):
         problem = f"it has no failure{f' of {test}' if test else ''}" if run.manifest.verdict else "it has not ended"
         raise UserError(f"cannot replay {run.id}: {problem}; to run its test again: {command}")
-    worst, *_ = by_precedence(failures[name])
-    place = Place.of(worst)
+    worst, *others = by_precedence(failures[name])
+    is_own = Place.of(worst) is not None
+    place = Place.of(worst) or next((Place.of(other) for other in others if other.check == OUTCOME), None)
     (worst,) = located([worst], place)
     names = list(failures)
     return FailedTest(
@@ -180,6 +198,7 @@ def _failure_in(run: StoredRun, test: str) -> FailedTest:
         earlier={earlier: not failures[earlier] for earlier in names[: names.index(name)]},
         violation=stored_violation(worst, Coverage()),
         place=place,
+        is_own=is_own,
     )
 
 

@@ -17,7 +17,6 @@ from bench.core.verdict import CheckResult
 from bench.core.violation import FailureSignature, StoredViolation, passes_needed
 from bench.runs.build import Build
 from bench.runs.failed_test import FailedTest, Measurement, read_record, write_record
-from bench.runs.places import located
 from bench.runs.reproduction import ReplayOutcome, Reproduction, find_in, with_measured_rate
 from bench.runs.result import Run
 from faults.phrases import counted, some_of
@@ -63,7 +62,7 @@ class Repetition:
         self._stored = next((known for known in measurements if known.options == options), None)
         self._failing_builds = [failed.record.build, *(build for known in measurements for build in known.builds)]
         violation = self._stored.violation if self._stored else failed.violation
-        if failed.place:
+        if failed.is_own:
             violation = msgspec.structs.replace(violation, signature=FailureSignature(str(failed.place)))
         self.violation = violation
         needed = passes_needed(violation, MISS_ESTIMATE)
@@ -82,7 +81,7 @@ class Repetition:
         return number * SEED_STEP if self._is_simulated else 0
 
     def add(self, attempt: Attempt) -> None:
-        results = tuple(located(attempt.results, self._failed.place))
+        results = tuple(self._failed.comparable(attempt.results))
         run = Run(Path(str(attempt.number)), results, 0.0, None, missed=attempt.missed)
         self._attempts.append((attempt, self._reproduction.add(run)))
         self._violations += run.verdict.is_violation

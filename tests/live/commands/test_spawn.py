@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 import sys
 from collections.abc import Iterator
@@ -229,7 +230,7 @@ def test_a_failure_hides_secret_variables_only_in_quotations_and_a_later_export_
         patch.setenv("PGPASSWORD", "postgres")
         output = run_pytest(terminal.folder, "own_application.py", "--junitxml=junit.xml").stdout
     assert "it printed: REDACTED REDACTED" in output
-    assert "replay: pytest own_application.py::test_postgres" in output
+    assert re.search(r"replay: pytest --cluster-replay=\S*/test_postgres/\S+ own_application.py", output)
     quoted = [line for line in (output + Path("junit.xml").read_text()).splitlines() if "hunter2" in line]
     assert all("put copied" in line for line in quoted)  # That is the test's own request.
 

@@ -64,10 +64,37 @@ def test_the_options_replace_the_marker(pytester: pytest.Pytester, ini: str, arg
     assert manifest.plan.settings == Settings(timeout_scale=2).with_profile("tight")
 
 
-def test_the_replay_command_repeats_the_options(pytester: pytest.Pytester) -> None:
-    result = run(pytester, "def test_it(cluster): assert False", *ARGUMENTS)
-    (command,) = [line for line in result.outlines if line.startswith("replay:")]
+def test_the_run_stores_a_command_with_the_options(pytester: pytest.Pytester) -> None:
+    run(pytester, "def test_it(cluster): assert False", *ARGUMENTS)
+    command = str(only_manifest(pytester.path / "kept").command)
     assert set(ARGUMENTS) - set(command.split()) == {"--cluster-runs=kept"}
+
+
+def test_the_settings_of_a_suite_apply_unless_a_marker_changes_the_same_field(pytester: pytest.Pytester) -> None:
+    pytester.makeini("[pytest]\ncluster_settings =\n  client_timeout_s = 2\n  node.trailing_logs = 5, disk = 'ext4'")
+    tests = """
+def fields(cluster):
+    settings = cluster.plan.settings
+    return settings.client_timeout_s, settings.node.trailing_logs, settings.node.snapshot_threshold, settings.disk
+def test_suite(cluster): assert fields(cluster) == (2, 5, 8192, "ext4")
+@pytest.mark.cluster(settings=Settings(client_timeout_s=3, node=NodeSettings(snapshot_threshold=9)))
+def test_own(cluster): assert fields(cluster) == (3, 5, 9, "ext4")
+"""
+    run(pytester, tests).assert_outcomes(passed=2)
+
+
+@pytest.mark.parametrize(
+    ("line", "message"),
+    [
+        ("client_timeout = 2", "*client_timeout_s*"),
+        ("client_timeout_s = soon", "*client_timeout_s*"),
+        ("node", "*node*"),
+    ],
+)
+def test_a_wrong_setting_is_a_usage_error(pytester: pytest.Pytester, line: str, message: str) -> None:
+    result = run(pytester, "def test_it(cluster): pass", "-o", f"cluster_settings={line}")
+    assert result.ret == pytest.ExitCode.USAGE_ERROR
+    result.stderr.fnmatch_lines([f"*cluster_settings is invalid: {message}"])
 
 
 def test_the_nearest_marker_wins_and_the_factory_overrides_it(pytester: pytest.Pytester) -> None:
