@@ -74,6 +74,8 @@ class Replay:
         """Pytest's reports of the current attempt, or None between attempts."""
         self._parts: list[Attempt] = []
         """What each cluster has contributed to the current attempt."""
+        self._observed = set[pytest.Item]()
+        """The tests that have used a cluster in the current attempt."""
         self._precondition = failed.violation.precondition
         self._final: list[pytest.TestReport] = []
         self._answer: tuple[int, list[str]] | None = None
@@ -146,6 +148,7 @@ class Replay:
     def _run_attempt(self, number: int) -> tuple[Attempt, pytest.TestReport | None]:
         """Run the tests once. Return the attempt, and pytest's report of its first failure, if any."""
         self._parts = parts = list[Attempt]()
+        self._observed.clear()
         self._reports = reports = list[pytest.TestReport]()
         # Only the session's fixtures, such as a build, outlast an attempt.
         for item, following in zip(self._tests, [*self._tests[1:], self._tests[-1].session], strict=True):
@@ -162,10 +165,14 @@ class Replay:
             results.append(CheckResult(OUTCOME, Verdict.UNKNOWN, why))
         last = parts[-1] if parts else Attempt(number, ())
         missed = last.missed if all(part.missed for part in parts) else None
+        for name in (name_in_file(item) for item in self._tests if item not in self._observed):
+            if name in self.failed.earlier:
+                missed = f"the earlier test {name} has not used the cluster"
         return Attempt(number, tuple(results), missed, last.build, last.plan), failure
 
     def observe(self, item: pytest.Item, run: Run, build: Build, evidence: Callable[[], Evidence]) -> None:
         """Count the results of one of the test's clusters. Of an earlier test, only a new failure counts."""
+        self._observed.add(item)
         if not self._counts(item):
             return
         is_last = item is self._tests[-1]

@@ -204,6 +204,10 @@ def test_a_failure_in_a_shared_cluster_repeats_the_earlier_tests(project: Projec
     assert project.replay(*second)[0] == 0
     project.write(test_it=SHARED.replace("test_first", "test_renamed"))
     assert "the earlier test test_first is gone" in project.replay(*second)[1]
+    project.write(test_it=SHARED.replace("def test_first", "@pytest.mark.skip\ndef test_first"))
+    status, answer = project.replay(*second)
+    assert status == SKIP
+    assert "the earlier test test_first has not used the cluster" in answer
 
 
 def test_each_attempt_has_new_fixtures_except_those_of_the_session(project: Project) -> None:
