@@ -189,7 +189,9 @@ class Replay:
     def pytest_runtest_protocol(self, item: pytest.Item, nextitem: pytest.Item | None) -> bool:
         """Run a test of an attempt without reporting it. After the attempts, report their answer instead."""
         if self._reports is not None:
-            reports = runtestprotocol(item, log=False, nextitem=nextitem)
+            with _diverted_subtests(item) as subtests:
+                reports = runtestprotocol(item, log=False, nextitem=nextitem)
+            reports += [report for report in subtests if report.failed]
             self._reports += reports if self._counts(item) else []
             return True
         item.ihook.pytest_runtest_logstart(nodeid=item.nodeid, location=item.location)
@@ -268,6 +270,25 @@ def _restored(item: pytest.Item) -> Iterator[None]:
     state["_report_sections"] = []
     if state.pop("_instance", None) is not None:  # The next attempt gets a new instance of the test's class.
         state["_obj"] = None
+
+
+@contextlib.contextmanager
+def _diverted_subtests(item: pytest.Item) -> Iterator[list[pytest.TestReport]]:
+    """Yield a list that gets the reports of subtests during the block. Pytest would count each as a result."""
+    reports: list[pytest.TestReport] = []
+    hooks = item.ihook
+
+    class Hooks:
+        def __getattr__(self, name: str) -> Any:
+            return getattr(hooks, name)
+
+        def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+            reports.append(report)
+
+    original = item.session.gethookproxy
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(item.session, "gethookproxy", lambda path: Hooks() if path == item.path else original(path))
+        yield reports
 
 
 def _message_of(report: pytest.TestReport) -> str:

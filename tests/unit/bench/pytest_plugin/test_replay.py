@@ -210,6 +210,26 @@ def test_a_failure_in_a_shared_cluster_repeats_the_earlier_tests(project: Projec
     assert "the earlier test test_first has not used the cluster" in answer
 
 
+@pytest.mark.skipif(not hasattr(pytest, "Subtests"), reason="subtests need pytest 9")
+def test_subtests_count_towards_their_attempt_and_are_no_results_of_their_own(project: Project) -> None:
+    test = """
+import app
+def test_it(cluster_factory, subtests):
+    with subtests.test():
+        assert not hasattr(app, "is_broken")
+    cluster = cluster_factory(1)
+    with subtests.test():
+        assert app.is_right(cluster)
+"""
+    project.write(test_it=test, app=APP.format(rate=1))
+    project.fail()
+    result = project.run("--cluster-replay=last", "-x")
+    result.assert_outcomes(failed=1)
+    assert result.ret == 1
+    project.write(app=f"{FIXED}\nis_broken = True")
+    assert project.replay()[0] == SKIP, "a subtest fails before the cluster starts"
+
+
 def test_each_attempt_has_new_fixtures_except_those_of_the_session(project: Project) -> None:
     test = """
 import pytest
