@@ -9,6 +9,7 @@ import sys
 import tempfile
 import textwrap
 from collections.abc import Callable, Generator, Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any, Literal
 
@@ -128,8 +129,12 @@ class Replay:
             attempt, failure = self._run_attempt(number)
             attempts.finish(attempt, failure and self._serialized(failure))
             self._print_progress(attempt, repetition)
+        teardown = _tear_down_session(self._tests[-1])
+        if teardown.failed:
+            repetition.rule_out_fix(f"the teardown of a session's fixture failed: {_message_of(teardown)}")
         shown = repetition.shown
-        self._final = self._final_reports(repetition, shown and attempts.failure_of(shown), time.monotonic() - began_s)
+        failure = shown and attempts.failure_of(shown)
+        self._final = [*self._final_reports(repetition, failure, time.monotonic() - began_s), teardown]
 
     def _new_repetition(self) -> Repetition:
         failed = self.failed
@@ -215,11 +220,11 @@ class Replay:
         return self._config.hook.pytest_report_to_serializable(config=self._config, report=report)
 
     def _final_reports(self, repetition: Repetition, failure: Any, seconds: float) -> list[pytest.TestReport]:
-        """Return the test's reports for setup, call and teardown. `failure` is the report of the deciding attempt."""
+        """Return the test's reports for setup and call. `failure` is the report of the deciding attempt."""
         item = self._tests[-1]
         lines = list(map(printable, repetition.lines()))
 
-        def new_report(when: Literal["setup", "call", "teardown"]) -> pytest.TestReport:
+        def new_report(when: Literal["setup", "call"]) -> pytest.TestReport:
             return pytest.TestReport(item.nodeid, item.location, {}, "passed", None, when)
 
         call = new_report("call")
@@ -237,7 +242,7 @@ class Replay:
         call.duration = seconds
         status = EXIT_STATUS.get(repetition.outcome, pytest.ExitCode.TESTS_FAILED)
         vars(call)["cluster_answer"] = (int(status), lines)  # Xdist sends a report's attributes to its controller.
-        return [new_report("setup"), call, new_report("teardown")]
+        return [new_report("setup"), call]
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         self._answer = getattr(report, "cluster_answer", self._answer)
@@ -270,6 +275,13 @@ def _restored(item: pytest.Item) -> Iterator[None]:
     state["_report_sections"] = []
     if state.pop("_instance", None) is not None:  # The next attempt gets a new instance of the test's class.
         state["_obj"] = None
+
+
+def _tear_down_session(item: pytest.Item) -> pytest.TestReport:
+    """Tear down the session's fixtures as a part of the test. At the session's end, an error would crash pytest."""
+    tear_down = partial(item.session._setupstate.teardown_exact, None)
+    call = pytest.CallInfo.from_call(tear_down, "teardown", reraise=(KeyboardInterrupt, pytest.exit.Exception))
+    return pytest.TestReport.from_item_and_call(item, call)
 
 
 @contextlib.contextmanager

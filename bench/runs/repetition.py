@@ -89,7 +89,11 @@ class Repetition:
             self._recurrences.append(attempt)
         build = attempt.build
         if self._stored and build and any(old and not build.differences(old) for old in self._failing_builds):
-            self._reproduction.objection = "this very build has failed before, so its passes are luck; change the code"
+            self.rule_out_fix("this very build has failed before, so its passes are luck; change the code")
+
+    def rule_out_fix(self, reason: str) -> None:
+        """Let no number of passes confirm a fix, for this reason."""
+        self._reproduction.objection = reason
 
     @property
     def attempts_left(self) -> int:

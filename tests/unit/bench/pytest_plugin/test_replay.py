@@ -230,6 +230,17 @@ def test_it(cluster_factory, subtests):
     assert project.replay()[0] == SKIP, "a subtest fails before the cluster starts"
 
 
+def test_a_failed_teardown_of_the_session_is_reported_and_confirms_no_fix(project: Project) -> None:
+    project.write(app=APP.format(rate=1))
+    project.fail()
+    project.replay()
+    fixture = "import pytest\n@pytest.fixture(scope='session', autouse=True)\ndef leak():\n    yield\n    assert False"
+    project.write(app=FIXED, conftest=fixture)
+    result = project.run("--cluster-replay=last")
+    result.assert_outcomes(skipped=1, errors=1)
+    assert result.ret == SKIP
+
+
 def test_each_attempt_has_new_fixtures_except_those_of_the_session(project: Project) -> None:
     test = """
 import pytest
