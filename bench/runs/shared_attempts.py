@@ -35,6 +35,8 @@ class SharedAttempts:
         with self._locked("working", fcntl.LOCK_EX):
             self._update()
             self._repetition.store()
+        if self._unfinished:
+            self._repetition.rule_out_fix(f"pytest's worker crashed in attempt {self._unfinished[0] + 1}")
 
     def _claim(self) -> int | None:
         with self._locked("claims", fcntl.LOCK_EX):

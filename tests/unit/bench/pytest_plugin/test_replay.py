@@ -327,6 +327,10 @@ def test_workers_share_the_attempts_and_give_one_answer(project: Project, monkey
     result = project.run("--cluster-replay=last", "-p", "xdist", "-n2")
     result.assert_outcomes(passed=1)
     assert result.ret == 0
+    project.write(app="import os\ndef is_right(cluster): return cluster.plan.seed or os._exit(1)")
+    status, answer = project.replay("--cluster-replay=last", "-p", "xdist", "-n2")
+    assert status == SKIP
+    assert "pytest's worker crashed in attempt 1" in answer
 
 
 def test_the_answer_names_a_new_commit_and_uncommitted_changes(project: Project) -> None:
