@@ -26,6 +26,7 @@ from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 
 OPTION = re.compile(r"--(?:cluster-([a-z-]+)|override-ini=cluster_(settings))=(.*)", re.DOTALL)
+BUILT_IN_FILE = re.compile(r"bench/scenarios/(test_basics|test_extended)\.py$")
 
 
 class Command(msgspec.Struct, frozen=True):
@@ -68,7 +69,10 @@ def replay_arguments(run: StoredRun, folder: Path, test: str = "") -> list[str]:
     source = f"{folder}::{test}" if test and not command.test else folder
     system = command.options.get("system")
     own_system = [f"--cluster-system={system}"] if system and not SystemSpec.parse(system).is_shipped else []
-    return ["pytest", f"--cluster-replay={source}", command.file, *own_system]
+    # Given the path of an installed file, pytest would look for the project's configuration beside that file.
+    built_in = BUILT_IN_FILE.search(command.file)
+    target = ["--pyargs", f"raft_bench.scenarios.{built_in[1]}"] if built_in else [command.file]
+    return ["pytest", f"--cluster-replay={source}", *target, *own_system]
 
 
 class Measurement(msgspec.Struct, frozen=True, kw_only=True):

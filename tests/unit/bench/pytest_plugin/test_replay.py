@@ -241,6 +241,14 @@ def test_a_failed_teardown_of_the_session_is_reported_and_confirms_no_fix(projec
     assert result.ret == SKIP
 
 
+def test_the_printed_command_of_a_built_in_scenario_keeps_the_projects_configuration(project: Project) -> None:
+    project.pytester.makeini("[pytest]\ncluster_seeded_bug = ack_on_append")
+    (command,) = project.fail("--pyargs", "raft_bench.scenarios.test_basics", "-k", "split_brain")
+    _, answer = project.replay(*command)
+    assert answer.startswith("reproduced: ")
+    assert "nothing differs" in answer
+
+
 def test_each_attempt_has_new_fixtures_except_those_of_the_session(project: Project) -> None:
     test = """
 import pytest
