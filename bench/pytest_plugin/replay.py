@@ -99,6 +99,16 @@ class Replay:
         is_other_file = collection_path.name != Path(self.failed.command.file).name and collection_path.is_file()
         return is_other_file or collection_path == Path(self.failed.folder) or None
 
+    @pytest.hookimpl(wrapper=True)
+    def pytest_collection(self) -> Generator[None, object, object]:
+        """Treat a missing file like a missing test. `git bisect run` takes pytest's usage error for a bad commit."""
+        try:
+            return (yield)
+        except pytest.UsageError as error:
+            if not str(error.args[0]).startswith("file or directory not found"):
+                raise
+            return True
+
     @pytest.hookimpl(wrapper=True, tryfirst=True)
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> Generator[None, None, None]:
         """Keep only the failed test, even if a project's default ``-m`` or ``-k`` leaves it out."""

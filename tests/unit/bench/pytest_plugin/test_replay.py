@@ -249,6 +249,14 @@ def test_the_printed_command_of_a_built_in_scenario_keeps_the_projects_configura
     assert "nothing differs" in answer
 
 
+def test_bisect_skips_a_commit_that_lacks_the_tests_file(project: Project) -> None:
+    (command,) = project.fail()
+    (project.pytester.path / "test_it.py").unlink()
+    status, answer = project.replay(*command)
+    assert status == SKIP
+    assert "pytest does not find" in answer
+
+
 def test_each_attempt_has_new_fixtures_except_those_of_the_session(project: Project) -> None:
     test = """
 import pytest
