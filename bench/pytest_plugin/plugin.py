@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from _pytest.config import ConftestImportFailure
 
 if TYPE_CHECKING:
     from bench.cluster.cluster import Cluster
@@ -87,6 +88,16 @@ def pytest_load_initial_conftests(early_config: pytest.Config, args: list[str]) 
         early_config.stash[NEW_ARGUMENTS] = given
         early_config.known_args_namespace.noconftest = True
         args.clear()
+
+
+@pytest.hookimpl(wrapper=True, specname="pytest_load_initial_conftests")
+def pytest_defer_conftest_error(early_config: pytest.Config) -> Generator[None, None, None]:
+    """In a replay, leave a broken conftest.py to the collection, whose errors make `git bisect run` skip a commit."""
+    try:
+        yield
+    except ConftestImportFailure:
+        if not early_config.known_args_namespace.cluster_replay:
+            raise
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -100,12 +100,12 @@ class Replay:
         return is_other_file or collection_path == Path(self.failed.folder) or None
 
     @pytest.hookimpl(wrapper=True)
-    def pytest_collection(self) -> Generator[None, object, object]:
-        """Treat a missing file like a missing test. `git bisect run` takes pytest's usage error for a bad commit."""
+    def pytest_collection(self, session: pytest.Session) -> Generator[None, object, object]:
+        """Raise no usage error for a missing or broken file: `git bisect run` would take it for a bad commit."""
         try:
             return (yield)
         except pytest.UsageError as error:
-            if not str(error.args[0]).startswith("file or directory not found"):
+            if not (session.testsfailed or str(error).startswith("file or directory not found")):
                 raise
             return True
 
@@ -289,7 +289,7 @@ def _restored(item: pytest.Item) -> Iterator[None]:
 
 def _tear_down_session(item: pytest.Item) -> pytest.TestReport:
     """Tear down the session's fixtures as a part of the test. At the session's end, an error would crash pytest."""
-    tear_down = partial(item.session._setupstate.teardown_exact, None)
+    tear_down = partial(item.session._setupstate.teardown_exact, None)  # noqa: SLF001  # No public way exists.
     call = pytest.CallInfo.from_call(tear_down, "teardown", reraise=(KeyboardInterrupt, pytest.exit.Exception))
     return pytest.TestReport.from_item_and_call(item, call)
 

@@ -249,8 +249,13 @@ def test_the_printed_command_of_a_built_in_scenario_keeps_the_projects_configura
     assert "nothing differs" in answer
 
 
-def test_bisect_skips_a_commit_that_lacks_the_tests_file(project: Project) -> None:
+def test_bisect_skips_a_commit_with_a_broken_conftest_or_without_the_tests_file(project: Project) -> None:
     (command,) = project.fail()
+    conftest = project.pytester.makeconftest("import missing")
+    result = project.run(*command)
+    result.assert_outcomes(errors=1)
+    assert result.ret == SKIP
+    conftest.unlink()
     (project.pytester.path / "test_it.py").unlink()
     status, answer = project.replay(*command)
     assert status == SKIP
