@@ -19,6 +19,7 @@ from bench.runs import store
 from bench.runs.build import Build
 from bench.runs.checking import OUTCOME
 from bench.runs.manifest import Manifest
+from bench.runs.outcomes import INTERRUPTED
 from bench.runs.places import Place, located
 from bench.runs.reproduction import find_in, stored_violation
 from bench.runs.store import StoredRun
@@ -166,10 +167,15 @@ def find_failed_test(runs: Path, source: str) -> FailedTest:
 def _last_failed(runs: Path) -> StoredRun:
     for run in store.runs_in(runs).runs:
         manifest = run.manifest
-        if manifest.command and manifest.verdict and manifest.verdict.is_failure:
+        if manifest.command and manifest.verdict and manifest.verdict.is_failure and not _is_only_interrupted(run):
             store.require_readable_since(runs, manifest.began.timestamp())
             return run
     raise UserError(f"there is no failed test's run in {runs}; name the folder of a run")
+
+
+def _is_only_interrupted(run: StoredRun) -> bool:
+    """Return whether Ctrl-C is the only reason for the run's ERROR, as in the last attempt of an interrupted replay."""
+    return {result.rule for result in _results_of(run) if result.verdict.is_failure} == {INTERRUPTED}
 
 
 def _results_of(run: StoredRun) -> tuple[CheckResult, ...]:

@@ -262,6 +262,14 @@ def test_bisect_skips_a_commit_with_a_broken_conftest_or_without_the_tests_file(
     assert "pytest does not find" in answer
 
 
+def test_last_is_still_the_failure_after_an_interrupted_replay(project: Project) -> None:
+    project.fail()
+    project.write(app="import pytest\ndef is_right(cluster): pytest.exit('interrupted')")
+    assert project.replay()[0] == SKIP
+    project.write(app=APP.format(rate=1))
+    assert project.replay()[1].startswith("reproduced: ")
+
+
 def test_each_attempt_has_new_fixtures_except_those_of_the_session(project: Project) -> None:
     test = """
 import pytest
