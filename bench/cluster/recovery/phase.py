@@ -133,14 +133,16 @@ class RecoveryPhase:
         timeout_s = factor * deadline_s + delays_s
         self._last_attempt = RecoveryAttempt(backend, self._workload, self._began, timeout_s)
         self._served_s = None
-        since_s = backend.now_s
+        earlier_holds = self._count_holds()
         try:
             self._served_s = self._last_attempt.run()
         except RecoveryError as error:
             # The hold may have cost the cluster its leader, so what was left of the deadline proves nothing.
-            was_held = any(began.by_debugger for began in select(backend.timeline.since(since_s), FaultBegan))
-            return self._run_checks(factor) if was_held else error.failure
+            return self._run_checks(factor) if self._count_holds() > earlier_holds else error.failure
         return None
+
+    def _count_holds(self) -> int:
+        return sum(began.by_debugger for began in select(self._backend.timeline, FaultBegan))
 
     def _retry_checks(self, factor: int = 1) -> RecoveryFailure | None:
         """Rerun the recovery checks, and return any failure. After one, read the data before a restart repairs it."""

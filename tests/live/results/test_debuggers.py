@@ -1,5 +1,6 @@
 """Time in a debugger counts against nothing, and a tracer that holds nothing excuses nothing."""
 
+import itertools
 import os
 import signal
 import socket
@@ -7,25 +8,38 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
 
 from bench.backends.live.waiting import wait_until
 from bench.cluster.cluster import Cluster
+from bench.cluster.recovery.attempt import RecoveryAttempt, RecoveryError
 from bench.core.analysis.periods import fault_periods
 from bench.core.errors import WaitTimeoutError
-from bench.core.timeline import BareMajority, BenchFroze, DumpReason, FaultBegan, ShutDown, select
+from bench.core.steps import Heal, Inject
+from bench.core.timeline import (
+    BareMajority,
+    BenchFroze,
+    DumpReason,
+    FaultBegan,
+    RecoveryFailure,
+    RecoveryFinished,
+    ShutDown,
+    select,
+)
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from faults import freezes
+from faults.kinds import Pause
 from faults.processes import proc
 from tests.forked import ROOT, run_pytest
 from tests.live.clusters import has_exited
 from tests.live.databases import require
 from tests.live.debug_adapter import attached
 from tests.live.disks.store import run_store, write
+from tests.live.terminal import Terminal, bench, final_output
 from tests.marks import needs_program, require_tool
 from tests.runs import run_test
 
@@ -42,10 +56,8 @@ def short_limit(monkeypatch):
 
 
 @contextmanager
-def tracing(cluster: Cluster, node: str, *argv: str) -> Iterator[Callable[[str], None]]:
-    """Attach a tracer to the node, and yield a function that types a command into it."""
-    pid = cluster.process(node).pid
-    assert pid is not None
+def tracing_process(pid: int, *argv: str) -> Iterator[Callable[[str], None]]:
+    """Attach a tracer to the process, and yield a function that types a command into it."""
     command = [*argv, "-p", str(pid)]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as tool:
         assert tool.stdin is not None
@@ -59,6 +71,12 @@ def tracing(cluster: Cluster, node: str, *argv: str) -> Iterator[Callable[[str],
             yield type_command
         finally:
             tool.kill()
+
+
+def tracing(cluster: Cluster, node: str, *argv: str) -> AbstractContextManager[Callable[[str], None]]:
+    pid = cluster.process(node).pid
+    assert pid is not None
+    return tracing_process(pid, *argv)
 
 
 def wait_for_hold() -> None:
@@ -201,6 +219,34 @@ def test_the_recovery_phase_sends_no_signal_to_a_debugged_node(tmp_path: Path) -
 
 
 @needs_program("gdb")
+@pytest.mark.parametrize(("failures", "has_recovered"), [(1, True), (2, False)])
+def test_only_the_recovery_checks_that_a_hold_has_interrupted_are_repeated(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, failures: int, has_recovered: bool
+) -> None:
+    clusters: list[Cluster] = []
+    attempts = itertools.count(1)
+
+    def run_checks(
+        attempt: RecoveryAttempt, original: Callable[[RecoveryAttempt], float] = RecoveryAttempt.run
+    ) -> float:
+        number = next(attempts)
+        if number == 1:
+            with tracing(clusters[0], "n1", *GDB) as gdb:
+                wait_for_hold()
+                gdb("detach")
+                freezes.wait_for_release()
+        if number <= failures:
+            raise RecoveryError(RecoveryFailure(clusters[0].now_s, "no write succeeded"))
+        return original(attempt)
+
+    monkeypatch.setattr(RecoveryAttempt, "run", run_checks)
+    run = run_store(tmp_path, clusters.append, "{data}")
+
+    finished, *_ = run.stored.evidence().records(RecoveryFinished)
+    assert (finished.failure is None) is has_recovered
+
+
+@needs_program("gdb")
 def test_the_benchs_own_gdb_is_no_hold(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def dump_slowly(pids: list[int], **_: object) -> tuple[list[object], list[str]]:
         subprocess.run([*GDB, "--batch", "-p", str(pids[0]), "-ex", "shell sleep 0.5"], check=True, capture_output=True)
@@ -214,6 +260,24 @@ def test_the_benchs_own_gdb_is_no_hold(tmp_path: Path, monkeypatch: pytest.Monke
     run = run_store(tmp_path, scenario, "{data}")
 
     assert run.verdict is Verdict.VALID, explain(run.stored)
+
+
+@needs_program("gdb")
+def test_a_hold_under_up_is_named_by_status_and_replays_as_a_pause(terminal: Terminal) -> None:
+    up = terminal.up("1 --profile low-latency")
+    (row,) = terminal.status()["nodes"]
+    with tracing_process(row["pid"], *GDB) as gdb:
+        wait_until(lambda: "n1 is held by a debugger" in bench(terminal, "status"), "the status names the hold")
+        gdb("detach")
+        wait_until(lambda: "held" not in bench(terminal, "status"), "the hold has ended")
+    terminal.succeed("put", "a", "1")
+    bench(terminal, "down")
+    final_output(up)
+
+    case = terminal.stored_run().case()
+    assert case is not None
+    faults = [step for step in case.body.entries if isinstance(step, Inject | Heal)]
+    assert faults == [Inject(Pause("leader")), Heal("leader", only="Pause")]
 
 
 PDB_TEST = """
