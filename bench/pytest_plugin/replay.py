@@ -143,8 +143,8 @@ class Replay:
         if teardown.failed:
             repetition.rule_out_fix(f"the teardown of a session's fixture failed: {_message_of(teardown)}")
         shown = repetition.shown
-        failure = shown and attempts.failure_of(shown)
-        self._final = [*self._final_reports(repetition, failure, time.monotonic() - began_s), teardown]
+        serialized = shown and attempts.failure_of(shown)
+        self._final = [*self._final_reports(repetition, serialized, time.monotonic() - began_s), teardown]
 
     def _new_repetition(self) -> Repetition:
         failed = self.failed

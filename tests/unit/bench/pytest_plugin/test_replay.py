@@ -356,8 +356,17 @@ def test_workers_share_the_attempts_and_give_one_answer(project: Project, monkey
     result = project.run("--cluster-replay=last", "-p", "xdist", "-n2")
     result.assert_outcomes(passed=1)
     assert result.ret == 0
-    project.write(app="import os\ndef is_right(cluster): return cluster.plan.seed or os._exit(1)")
-    status, answer = project.replay("--cluster-replay=last", "-p", "xdist", "-n2")
+
+
+def test_an_attempt_that_a_crashed_worker_has_left_unfinished_is_named(
+    project: Project, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    project.write(app=APP.format(rate=1))
+    project.fail()
+    project.replay()
+    project.write(app=FIXED)
+    monkeypatch.setattr("bench.runs.shared_attempts.SharedAttempts.finish", lambda *_: None)
+    status, answer = project.replay()
     assert status == SKIP
     assert "pytest's worker crashed in attempt 1" in answer
 
