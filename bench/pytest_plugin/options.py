@@ -147,7 +147,9 @@ def _parse_settings(text: str) -> Settings:
             require_known("setting", name, names)
             (node if "." in name else values)[name.removeprefix("node.")] = value.strip("\"'")
         return msgspec.convert(values, Settings, strict=False)
-    except (UserError, msgspec.ValidationError) as error:
+    except UserError as error:
+        raise UserError(f"cluster_settings is invalid: {error}") from None
+    except msgspec.ValidationError as error:
         raise UserError(f"cluster_settings is invalid: {error}; write lines such as client_timeout_s = 2") from None
 
 

@@ -4,6 +4,7 @@ A run is data. It names a test, which the plugin looks up among those that pytes
 the values of a few options of the bench. It cannot choose a file to import, a program, or an option of pytest.
 """
 
+import os
 import re
 import shlex
 from collections.abc import Iterable, Sequence
@@ -25,6 +26,7 @@ from bench.runs.reproduction import find_in, stored_violation
 from bench.runs.store import StoredRun
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
+from faults.phrases import some_of
 
 OPTION = re.compile(r"--(?:cluster-([a-z-]+)|override-ini=cluster_(settings))=(.*)", re.DOTALL)
 BUILT_IN_FILE = re.compile(r"bench/scenarios/(test_basics|test_extended)\.py$")
@@ -154,7 +156,7 @@ def find_failed_test(runs: Path, source: str) -> FailedTest:
     has failed in another way. Raises UserError if there is no such failure.
     """
     name, _, test = source.partition("::")
-    run = _last_failed(runs) if name == "last" else store.find(runs, name)
+    run = _last_failed(runs) if name == "last" else store.find(runs, _run_in_artifact(name))
     failed = _failure_in(run, test)
     folder, _, test = failed.record.replay_of.partition("::")
     if folder and Path(folder, store.MANIFEST).is_file():
@@ -162,6 +164,17 @@ def find_failed_test(runs: Path, source: str) -> FailedTest:
         if name == "last" or find_in(original.comparable(_results_of(run)), original.violation):
             return original
     return failed
+
+
+def _run_in_artifact(name: str) -> str:
+    """Return the folder of the only run at most three levels below the folder `name`, or else `name` itself."""
+    if not os.path.isdir(name) or Path(name, store.MANIFEST).exists():  # noqa: PTH112  A long name is no error.
+        return name
+    files = [file for levels in ("*", "*/*", "*/*/*") for file in Path(name).glob(f"{levels}/{store.VERDICT}")]
+    folders = sorted(str(file.parent) for file in files)
+    if len(folders) > 1:
+        raise UserError(f"cannot replay {name}: it has several runs; name one of {some_of(folders)}")
+    return next(iter(folders), name)
 
 
 def _last_failed(runs: Path) -> StoredRun:

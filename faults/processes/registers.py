@@ -28,14 +28,15 @@ def stopped(process: psutil.Process) -> Iterator[list[Registers]]:
     was_paused = process.status() == psutil.STATUS_STOPPED
     process.suspend()
     try:
-        yield freezes.poll(lambda: _registers(process), STOP_DEADLINE_S, STOP_POLL_S)
+        yield freezes.poll(lambda: of_stopped(process), STOP_DEADLINE_S, STOP_POLL_S)
     finally:
         if not was_paused:
             process.resume()
 
 
-def _registers(process: psutil.Process) -> list[Registers]:
-    if process.status() != psutil.STATUS_STOPPED:
+def of_stopped(process: psutil.Process) -> list[Registers]:
+    """Return each thread's registers if a signal or a debugger has stopped them all, or else an empty list."""
+    if process.status() not in (psutil.STATUS_STOPPED, psutil.STATUS_TRACING_STOP):
         return []
     lines = [file.read_text().split() for file in Path(f"/proc/{process.pid}/task").glob("*/syscall")]
     return [] if ["running"] in lines else [Registers(int(words[-2], 16), int(words[-1], 16)) for words in lines]

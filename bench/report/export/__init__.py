@@ -132,6 +132,8 @@ def _why_no_replay(run: StoredRun, case: Case | None) -> str:
     if case and case.applications:
         as_test = f"{PROGRAM} show {run.id} --as-test"
         return f"a replay cannot start the application {case.applications[0]}; add the test from: {as_test}"
+    if manifest.kind is RunKind.TEST and manifest.command:
+        return "the test is not in the folder; in a project that has it, run: pytest --cluster-replay=FOLDER"
     is_built_in_or_file = not manifest.file or (manifest.file.endswith(".py") and "/" in manifest.file)
     if case is None or manifest.kind in (RunKind.TEST, RunKind.CHECKUP) or manifest.command or not is_built_in_or_file:
         return "only a case can be replayed; add your test or your command to the folder"

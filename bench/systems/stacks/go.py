@@ -10,7 +10,7 @@ import psutil
 
 from bench.systems.stacks.go_symbols import UNKNOWN_VERSION, WORD, GoProgram
 from bench.systems.stacks.threads import MAX_DEPTH, Frame, NoStacksError, Thread
-from faults.processes.registers import Registers, stopped
+from faults.processes.registers import Registers, of_stopped, stopped
 
 MARK = b"\xff Go buildinf:"
 """The marker at the start of every Go program's data."""
@@ -49,7 +49,9 @@ def goroutines(pid: int) -> list[Thread]:
 
 
 def _while_stopped(pid: int, addresses: Sequence[int], program: GoProgram) -> Iterator[Thread]:
-    with stopped(psutil.Process(pid)) as all_registers:
+    process = psutil.Process(pid)
+    with stopped(process) as own_stop:
+        all_registers = own_stop or of_stopped(process)  # A debugger may hold it at a breakpoint.
         for goroutine in filter(None, (_goroutine_at(program, address) for address in addresses)):
             if goroutine.sp:
                 yield _thread("goroutine", _unwind(program, goroutine))

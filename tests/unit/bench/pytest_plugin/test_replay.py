@@ -315,7 +315,7 @@ def test_a_run_from_elsewhere_replays_with_the_configuration_of_the_project(
     if kind == "without a build":
         (copy / store.PYTEST).unlink()
     shutil.rmtree(project.pytester.path / "runs")
-    status, answer = project.replay("--cluster-replay", copy)
+    status, answer = project.replay("--cluster-replay", tmp_path if kind == "artifact" else copy)
     assert (status, answer.split(":")[0]) == (1, "reproduced")
     assert ("nothing differs" in answer) is (kind != "without a build")
     project.write(app=FIXED)
