@@ -31,6 +31,8 @@ PROGRAM = "raft-bench" if sys.argv and sys.argv[0].endswith("raft-bench") else "
 """The command that started the bench, for use in suggestions."""
 FUZZER = "python -m tools.fuzz_node"
 """The command that fuzzes the bundled node. It works only in a checkout of the repository."""
+GC_THRESHOLD = 20_000
+"""The new objects between two garbage collections in the bench's own processes. Few of them form cycles."""
 _option_prefixes: list[str] = []
 
 

@@ -5,7 +5,7 @@ Run one from the root of the repository, as in `python -m tools.calibrate --help
 * `references`: the pages of docs/reference that come from the code.
 * `fuzz_node`: the search for bugs of the bundled node, in the simulator.
 * `calibrate`: how soon `explore` finds the known problems of third-party systems.
-* `compare_speed`: the simulator's speed at two commits.
+* `compare_speed`, `compare_search`: the speed of the simulator, and of a search, at two commits.
 * `time_sets_and_counters`, `time_transactions`: the time and memory that `check` needs for long histories.
   `check_timing` has their common parts, and is no command.
 * `time_report`: how long a browser takes to open the report of 100,000 operations.

@@ -13,7 +13,7 @@ from typing import Any
 
 import click
 
-from bench import PROGRAM, __version__
+from bench import GC_THRESHOLD, PROGRAM, __version__
 from bench.commands.common.errors import reporting_errors
 from faults.errors import UserError
 
@@ -74,8 +74,6 @@ GROUPS = {
 """For each command, its module in `bench.commands` and its line in the help."""
 COMMANDS = {name: module for group in GROUPS.values() for name, (module, _) in group.items()}
 HELP = ["-h", "--help"]
-GC_THRESHOLD = 20_000
-"""The number of new objects between two garbage collections. `main` says why it is above Python's default."""
 
 
 class _LazyGroup(click.Group):

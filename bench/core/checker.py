@@ -48,7 +48,7 @@ class Final(Enum):
     VIOLATIONS = auto()
     """A pass needs the recovery phase. In a run without one, an UNKNOWN about `Reads.VALUES` counts as skipped."""
     NONE = auto()
-    """A pass needs it, and later evidence can refute a violation. So the checks during a run omit this one."""
+    """Later evidence can change any result, even a violation. So the checks during a run omit this one."""
 
 
 class Use(Enum):

@@ -1,5 +1,6 @@
 """Runs the cases of a search, of shrinking and of a replay on real processes."""
 
+import gc
 import signal
 import threading
 import time
@@ -10,6 +11,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
+from bench import GC_THRESHOLD
 from bench.core.case import MAX_ENTRIES, Case, Rounds
 from bench.core.verdict import Verdict, Visibility
 from bench.core.violation import StoredViolation
@@ -111,10 +113,12 @@ class CaseRunner:
         # Each cluster needs a process of its own, because a time limit can only interrupt a main thread.
         jobs = self.jobs or most_clusters()
         idle = set[int]()
+        loaded = set[int]()
         awaits_deadlines = self.wanted is not None and self.wanted.verdict == Verdict.OUTAGE
-        capacity = (lambda _: jobs) if self.jobs else ClusterCount(jobs, idle=range(jobs) if awaits_deadlines else idle)
+        count = ClusterCount(jobs, idle=range(jobs) if awaits_deadlines else idle, loaded=loaded)
+        capacity = (lambda _: jobs) if self.jobs else count
         with shared_events() as events, processes(jobs, _start_worker, capacity) as pool:
-            yield replace(pool, events=events, idle=idle)
+            yield replace(pool, events=events, idle=idle, loaded=loaded)
 
     def run_all(
         self,
@@ -177,3 +181,5 @@ def _start_worker() -> None:
     preload()
     # Wait for the forkserver's imports. On a busy machine they would use up Toxiproxy's startup timeout.
     launch(time.sleep, (0,), name="first").join()
+    gc.freeze()  # A collection of the modules would stop all clients for a moment, and take 3% of the worker's time.
+    gc.set_threshold(GC_THRESHOLD)

@@ -149,7 +149,9 @@ class SyncTracker:
             if stat.S_ISDIR(info.st_mode):
                 self._sync_folder(path)
             elif stat.S_ISREG(info.st_mode):
-                file = self._track(path)
+                file = self._files.get(inode_of(info))
+                if file is None or not file.had_name:
+                    file = self._track(path)
                 self._journal.record_sync(file, span, data_only=data_only)
                 if self.model == "posix":  # It has no journal that would keep the size from before an msync.
                     file.resize_copy(info.st_size)

@@ -13,10 +13,12 @@ import signal
 import socket
 import struct
 from collections.abc import Mapping, Sequence
+from functools import lru_cache
 from pathlib import Path
 from typing import NamedTuple
 
 from faults.host import host
+from faults.processes import proc
 
 CALLS: Mapping[str, tuple[int, int | None]] = {
     "connect": (42, 203),
@@ -205,6 +207,10 @@ IOV_MAX = 1024
 """The kernel rejects a call with more buffers."""
 
 
+as_path = lru_cache(maxsize=4096)(Path)
+"""`Path`, cached because parsing is slow, and a node syncs the same few files hundreds of times a second."""
+
+
 class Syscall(NamedTuple):
     """An intercepted system call that awaits a response, with access to the calling process through /proc."""
 
@@ -250,7 +256,7 @@ class Syscall(NamedTuple):
         return self.descriptor_path(self.arguments[0])
 
     def descriptor_path(self, descriptor: int) -> Path:
-        return Path(f"/proc/{self.thread}/fd/{descriptor & INT_MASK}")
+        return as_path(f"/proc/{self.thread}/fd/{descriptor & INT_MASK}")
 
     def descriptors_folder(self) -> Path:
         return Path(f"/proc/{self.thread}/fd")
@@ -286,7 +292,7 @@ class Syscall(NamedTuple):
 
     def status_field(self, name: str) -> str:
         """Return the field `name`, such as "Umask", of the caller's /proc/PID/status."""
-        _, found, rest = os.fsdecode(Path(f"/proc/{self.thread}/status").read_bytes()).partition(f"\n{name}:")
+        _, found, rest = os.fsdecode(proc.read(f"{self.thread}/status")).partition(f"\n{name}:")
         if not found:
             raise ProcessLookupError("the caller has exited")
         return rest.split()[0]

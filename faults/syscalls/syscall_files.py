@@ -12,7 +12,7 @@ from typing import NamedTuple
 from faults.disk.power_loss import SyncTracker
 from faults.disk.tracked_file import WHOLE_FILE, round_up
 from faults.syscalls.aio import aio_requests
-from faults.syscalls.seccomp import INT_MASK, O_DSYNC, RWF_DSYNC, RWF_SYNC, UNREADABLE, Syscall
+from faults.syscalls.seccomp import INT_MASK, O_DSYNC, RWF_DSYNC, RWF_SYNC, UNREADABLE, Syscall, as_path
 
 FSYNC_CALLS = ("fsync", "fdatasync", "msync")
 BYPASSES = {"pwritev2": "RWF_DSYNC", "sync_file_range": "sync_file_range", "fcntl": "O_DIRECT"}
@@ -200,7 +200,7 @@ def kind_and_paths(call: Syscall) -> tuple[str, list[Path]]:
     if call.name == "msync":
         return "sync", [path.resolve() for path, _ in synced_files(call)[:1]]
     if call.name in DESCRIPTOR_CALL_KINDS:
-        return DESCRIPTOR_CALL_KINDS[call.name], [call.file.readlink()]
+        return DESCRIPTOR_CALL_KINDS[call.name], [as_path(os.readlink(call.file))]  # noqa: PTH115
     if call.name in PATH_CALL_KINDS:
         return _kind_and_named_paths(call)
     return "", []
