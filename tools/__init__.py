@@ -8,6 +8,8 @@ Run one from the root of the repository, as in `python -m tools.calibrate --help
 * `compare_speed`, `compare_search`: the speed of the simulator, and of a search, at two commits.
 * `time_sets_and_counters`, `time_transactions`: the time and memory that `check` needs for long histories.
   `check_timing` has their common parts, and is no command.
+* `time_linearizability`, `time_sets_and_counters`, `time_transactions`: the time and memory that `check` needs for
+  long histories. `check_timing` has their common parts, and is no command.
 * `time_report`: how long a browser takes to open the report of 100,000 operations.
 * `ext4.compare`: the model of a power loss against a real kernel in QEMU.
 * `arm64.guest`: the main tests, a power loss and clock jumps on arm64 Linux in QEMU.

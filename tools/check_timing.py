@@ -7,7 +7,7 @@ import sys
 import tempfile
 from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 FORMATS = ("json", "edn")
 
@@ -18,7 +18,7 @@ class Event(NamedTuple):
     type: str
     process: int
     f: str
-    value: object
+    value: Any
 
 
 def format_event(file_format: str, index: int, event: Event) -> str:
