@@ -1,5 +1,6 @@
 """The events of Jepsen's histories: EDN or JSON, as one map after another or as one list of them."""
 
+import itertools
 import json
 import math
 import re
@@ -19,6 +20,8 @@ NO_RW_REGISTER = (
 )
 Numbered = Iterable[tuple[int, Any]]
 Value = TypeVar("Value")
+BLOCK_CHARS = 1 << 16
+"""A history is converted in blocks of about this size, so that no copy of the whole text is needed."""
 _SEPARATORS = re.compile(r"[\s,]*")
 _PLAIN_STRINGS = re.compile(r'(?:[^"]++|"[-\w]*")*+')
 
@@ -43,30 +46,41 @@ class JepsenEvent(msgspec.Struct, Generic[Value], rename={"version": "modify-ind
 def parse(source: str, decoder: msgspec.json.Decoder[Any]) -> Numbered:
     """Yield (line number, entry) for each entry of an EDN or JSON history. Raises UserError for a syntax error.
 
-    `decoder` is a fast path that turns simple lines into `JepsenEvent`s. Other entries are yielded as maps.
+    `decoder` is a fast path that turns a simple line into a `JepsenEvent`. Other entries are yielded as maps.
     """
     if in_list := re.fullmatch(r"(\s*)[\[(](.*[}\s,])[\])]\s*", source, re.DOTALL):
         source = in_list[1] + in_list[2]
     is_json = re.match(r'[\s\[]*\{\s*"', source) is not None
-    lines = source.split("\n")
-    json_lines = lines if is_json else _as_json(source)
     values = _json_values if is_json else _edn_values
-    for number, (line, json_line) in enumerate(zip(lines, json_lines, strict=True), 1):
-        # `_as_json` would corrupt a string that contains spaces or punctuation.
-        is_plain = is_json or '"' not in line or _PLAIN_STRINGS.fullmatch(line)
-        events = _decoded(decoder, json_line, number) if is_plain else []
-        try:
-            yield from events or list(values([line], number))
-        except UserError:  # A value may span lines.
-            yield from values(lines[number - 1 :], number)
-            return
+    first = 1
+    for block in _blocks(source):
+        lines = block.split("\n")
+        json_lines = lines if is_json else _as_json(block)
+        for number, line, json_line in zip(itertools.count(first), lines, json_lines):
+            # `_as_json` would corrupt a string that contains spaces or punctuation.
+            if is_json or '"' not in line or _PLAIN_STRINGS.fullmatch(line):
+                try:
+                    event = decoder.decode(json_line.strip(" ,"))
+                except (msgspec.DecodeError, ValueError, RecursionError):
+                    pass
+                else:
+                    yield number, event
+                    continue
+            try:
+                yield from list(values([line], number))
+            except UserError:  # A value may span lines.
+                yield from values(source.split("\n")[number - 1 :], number)
+                return
+        first += len(lines)
 
 
-def _decoded(decoder: msgspec.json.Decoder[Any], line: str, number: int) -> Numbered:
-    try:
-        return [(number, event) for event in decoder.decode(f"[{line.strip(' ,')}]")]
-    except (msgspec.DecodeError, ValueError, RecursionError):
-        return []
+def _blocks(source: str) -> Iterator[str]:
+    """Yield the text in blocks of whole lines, without the line break between two blocks."""
+    start = 0
+    while (end := source.find("\n", start + BLOCK_CHARS)) >= 0:
+        yield source[start:end]
+        start = end + 1
+    yield source[start:]
 
 
 def _as_json(edn: str) -> list[str]:
@@ -78,7 +92,7 @@ def _as_json(edn: str) -> list[str]:
         edn = edn.replace(f":{field} ", f'"{field}"\0')
     edn = re.sub(r", :([-\w]+) ", ' "\\1"\0', edn)  # The other fields.
     edn = edn.replace(", ", " ")
-    for word in ("append", "r", "txn", "add", "invoke", "ok"):
+    for word in ("append", "r", "txn", "add", "invoke", "ok", "read", "write"):
         edn = edn.replace(f":{word} ", f'"{word}" ')
     edn = re.sub(r":([-\w]+)", r'"\1"', edn)  # The other keywords.
     return edn.replace(" ", ",").replace("\0", ":").split("\n")

@@ -19,8 +19,10 @@ none. A history with neither is ambiguous, and has two readings.
 """
 
 import copy
+import functools
 import itertools
 import math
+import operator
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, TypeGuard
@@ -47,8 +49,9 @@ AMBIGUITY_ADVICE = (
 )
 
 Pairs = list[tuple[JepsenEvent[Any], JepsenEvent[Any]]]
-_DECODER = msgspec.json.Decoder(list[JepsenEvent[int | str | tuple[int | tuple[int | None, ...] | None, ...]]])
+_DECODER = msgspec.json.Decoder(JepsenEvent[int | str | tuple[int | tuple[int | None, ...] | None, ...]])
 """The usual events. A string inside a vector might have been a keyword, so that needs the exact parser."""
+_SIMPLE_TYPES = frozenset((int, str, bool, type(None)))
 _STORED_RUN = re.compile(r'\s*\{.*"event": ?"(invoked|completed)"')
 _EDN_OR_JSON = re.compile(r"\s*[\[({#;^]")
 """The start of a collection, a tag, a comment or metadata."""
@@ -56,33 +59,33 @@ _EDN_OR_JSON = re.compile(r"\s*[\[({#;^]")
 
 def read(lines: Iterable[str], own_functions: bool = False) -> list[Call]:
     """Return the only one of a history's `readings`. Raises UserError if it is empty, malformed or ambiguous."""
-    calls, *others = readings(lines, own_functions)
+    calls, *others = readings("\n".join(line.rstrip("\r\n") for line in lines), own_functions)
     if others:
         raise UserError(f"{AMBIGUOUS}; {AMBIGUITY_ADVICE}")
     return calls
 
 
-def readings(lines: Iterable[str], own_functions: bool = False) -> list[list[Call]]:
+def readings(source: str, own_functions: bool = False) -> list[list[Call]]:
     """Parse a Jepsen, Porcupine or stored history into calls, by invocation. Raises UserError if empty or malformed.
 
     Returns one list of calls or, if the history is ambiguous, one without keys and one with independent keys.
     `own_functions` is for custom models: even a write's `:ok` then holds a response, not a repeat of its argument.
     """
-    lines = [line.removeprefix("\ufeff").rstrip("\r\n") for line in lines]
-    source = "\n".join(lines)
-    if not source.strip():
+    if "\r" in source:
+        source = source.replace("\r\n", "\n").replace("\r", "\n")
+    source = source.removeprefix("\ufeff").replace("\n\ufeff", "\n")
+    if not source or source.isspace():
         raise UserError("the history is empty")
     if _STORED_RUN.match(source):
         stored_lines = source.strip().encode(errors="replace").splitlines()
         return [_by_invocation(calls_of(history.parse_lines(stored_lines, REQUEST_TYPES)))]
-    maps = parse(source, _DECODER) if _EDN_OR_JSON.match(source) else _log_events(enumerate(lines, 1))
-    paired = list(pairs(_with_times(client_events(maps, from_json))))
-    _drop_porcupines_missing_values(paired)
+    maps = parse(source, _DECODER) if _EDN_OR_JSON.match(source) else _log_events(enumerate(source.split("\n"), 1))
+    paired = list(pairs(_normalized(client_events(maps, from_json))))
     return [_calls(reading, own_functions) for reading in _readings_of_keys(paired)]
 
 
 def _by_invocation(calls: Iterable[Call]) -> list[Call]:
-    return sorted(calls, key=lambda call: call.invoked_s)
+    return sorted(calls, key=operator.attrgetter("invoked_s"))
 
 
 # From lines to events
@@ -108,8 +111,12 @@ def _log_events(lines: Numbered) -> Numbered:
         yield number, {"type": kind, "process": int(process), "f": function, "value": value}
 
 
-def _with_times(events: Iterable[JepsenEvent[Any]]) -> Iterator[JepsenEvent[Any]]:
-    """Yield the events with `at` set to their `:time` in seconds, adjusted to increase strictly in file order."""
+def _normalized(events: Iterable[JepsenEvent[Any]]) -> Iterator[JepsenEvent[Any]]:
+    """Yield the events with `at` set to their `:time` in seconds, adjusted to increase strictly in file order.
+
+    Porcupine's "" for a missing value becomes None. To save memory, `time` and `index` are dropped.
+    """
+    functions: dict[str | None, str | None] = {}
     now_s = -1.0
     latest_ns = -math.inf
     for event in events:
@@ -119,9 +126,15 @@ def _with_times(events: Iterable[JepsenEvent[Any]]) -> Iterator[JepsenEvent[Any]
             lag_ns = latest_ns - event.time
             if event.index in (None, -1) and lag_ns > MAX_CLOCK_LAG_NS:
                 raise error_at_line(event.line, f"events are out of order: time goes back by {lag_ns / 1e9:.1f} s")
-            now_s = max(math.nextafter(now_s, math.inf), event.time / 1e9)
-            latest_ns = max(latest_ns, event.time)
+            time_s = event.time / 1e9
+            now_s = time_s if time_s > now_s else math.nextafter(now_s, math.inf)
+            if lag_ns < 0:
+                latest_ns = event.time
+        if event.key is not None and event.index is None and event.value == "":
+            event.value = None
         event.at = now_s
+        event.time = event.index = None
+        event.f = functions.setdefault(event.f, event.f)
         yield event
 
 
@@ -132,18 +145,20 @@ def _readings_of_keys(paired: Pairs) -> list[Pairs]:
     """
     starts = [start for start, _ in paired]
     if keyed_read := next((start for start in starts if start.f in READS and _has_only_a_key(start)), None):
-        for event in itertools.chain.from_iterable(paired):
-            if _needs_key(event) and not _is_pair(event.value):
+        for event in _split_keys(paired):
+            if _needs_key(event):
                 problem = f"expected [key value] as in the read of line {keyed_read.line}, got {text(event.value)}"
                 raise error_at_line(event.line, f"{problem}; give every call a key, or none")
-        return [_split_keys(paired)]
+        return [paired]
     if not paired or not all(itertools.starmap(_may_have_key, paired)):
         return [paired]
     with_argument = {start.f for start in starts if not _has_only_a_key(start)}
     if {start.f for start in starts} - with_argument - WRITES:  # A function without an argument, such as `dequeue`.
-        return [_split_keys(paired)]
+        _split_keys(paired)
+        return [paired]
     copies = [(copy.copy(start), copy.copy(end)) for start, end in paired]
-    return [paired, _split_keys(copies)]
+    _split_keys(copies)
+    return [paired, copies]
 
 
 def _has_only_a_key(start: JepsenEvent[Any]) -> bool:
@@ -165,19 +180,15 @@ def _may_have_key(start: JepsenEvent[Any], end: JepsenEvent[Any]) -> bool:
     return not _needs_key(end) or (_is_pair(end.value) and end.value[0] == key)
 
 
-def _split_keys(paired: Pairs) -> Pairs:
-    """Split each `[key value]` in place, and return the calls."""
+def _split_keys(paired: Pairs) -> list[JepsenEvent[Any]]:
+    """Split each `[key value]` in place, and return the events that have no such pair."""
+    others = []
     for event in itertools.chain.from_iterable(paired):
-        if _is_pair(event.value):
+        if type(event.value) is tuple and len(event.value) == 2:
             event.key, event.value = event.value
-    return paired
-
-
-def _drop_porcupines_missing_values(paired: Pairs) -> None:
-    """In place, replace the value "" of an event that has a `:key` and no `:index` by None."""
-    for event in itertools.chain.from_iterable(paired):
-        if event.key is not None and event.index is None and event.value == "":
-            event.value = None
+        else:
+            others.append(event)
+    return others
 
 
 def _is_pair(value: Any) -> TypeGuard[tuple[Any, Any]]:
@@ -220,8 +231,15 @@ def _parts(value: Any) -> Mapping[Any, Any]:
 
 
 def _calls(paired: Pairs, is_own: bool) -> list[Call]:
+    """Return the calls by invocation. Empties `paired` meanwhile, so that the calls reuse the memory of the events."""
     _drop_versions(paired)
-    return _by_invocation(_call(start, end, is_own) for start, end in paired if end.type != "fail" or end.refused)
+    paired.reverse()
+    calls = []
+    while paired:
+        start, end = paired.pop()
+        if end.type != "fail" or end.refused:
+            calls.append(_call(start, end, is_own))
+    return _by_invocation(calls)
 
 
 def _call(start: JepsenEvent[Any], end: JepsenEvent[Any], is_own: bool) -> Call:
@@ -240,12 +258,20 @@ def _call(start: JepsenEvent[Any], end: JepsenEvent[Any], is_own: bool) -> Call:
         response = bool(response)  # As in a run.
     elif known and (start.f == "cas" or end.type == "fail"):
         response = end.type == "ok"
-    if _has_java_object(argument) or _has_java_object(response):
+    is_simple = type(argument) in _SIMPLE_TYPES and type(response) in _SIMPLE_TYPES
+    if not is_simple and _has_java_object((argument, response)):
         raise error_at_line(end.line, "cannot compare a Java object by its address; convert it in the test's client")
     # For a missing key, some stores report the index of the whole store.
     version = None if not known or (is_read and response is None) else end.version
-    key = start.key if start.key is None or type(start.key) is str else Symbol(text(start.key))  # 1 differs from "1".
+    key = start.key
+    if key is not None and type(key) is not str:  # 1 differs from "1".
+        key = _integer_key(key) if type(key) is int else Symbol(text(key))
     return Call(start.process, start.f, argument, response, start.at, end.at, key, known, version)
+
+
+@functools.lru_cache(maxsize=4096)
+def _integer_key(key: int) -> Symbol:
+    return Symbol(key)
 
 
 def _argument(start: JepsenEvent[Any]) -> Any:
@@ -261,7 +287,7 @@ def _has_java_object(value: Any) -> bool:
     if isinstance(value, Map):
         return _has_java_object(tuple(value.items()))
     if isinstance(value, (tuple, frozenset)):
-        return any(map(_has_java_object, value))
+        return not _SIMPLE_TYPES.issuperset(map(type, value)) and any(map(_has_java_object, value))
     return isinstance(value, Symbol) and value.startswith(("#object", "#<"))
 
 
