@@ -1,11 +1,13 @@
 """The linearizability check of a history from another tool."""
 
 import sys
+import traceback
 from collections.abc import Iterable, Sequence
 
 from bench.checkers.linearizability.calls import describe_call
 from bench.checkers.linearizability.checker import Budget, LinearizabilityResult, check_linearizable
 from bench.checkers.linearizability.models import ILLEGAL, READS, Call, Model, format_value, register
+from bench.checkers.linearizability.order_search import ObjectHistory
 from bench.checkers.linearizability.sets_and_counters import check_in_one_pass
 from bench.core.user_code.timeouts import TimeLimitError, time_limit
 from bench.core.verdict import Verdict
@@ -61,13 +63,25 @@ def _linearize(calls: list[Call], model: Model, seconds: float) -> Linearizabili
             if any(_observes_state(call, model) for call in calls if call.known):
                 return result
         return LinearizabilityResult(Verdict.UNKNOWN, "no read succeeded, so no write was checked; add final reads")
-    except TimeLimitError:
+    except TimeLimitError as error:
+        if _is_built_in(model) or not _interrupted_a_step(error):
+            return LinearizabilityResult(Verdict.UNKNOWN, f"not decided within {seconds:g} s")
         reason = f"the model {model.name} does not return: it was stopped after {seconds:g} s"
     except (KeyboardInterrupt, MemoryError):
         raise
     except BaseException as error:  # noqa: BLE001
         reason = f"the model {model.name} failed: {type(error).__name__}: {error}"
     return LinearizabilityResult(Verdict.ERROR, reason)
+
+
+def _is_built_in(model: Model) -> bool:
+    return any(model.step is built_in.step for built_in in MODELS.values())
+
+
+def _interrupted_a_step(error: TimeLimitError) -> bool:
+    """Return whether the time limit interrupted the model, and not the preparation of a long history."""
+    callers = (ObjectHistory.step.__code__, _observes_state.__code__)
+    return any(frame.f_code in callers for frame, _ in traceback.walk_tb(error.__traceback__))
 
 
 def _precedes_writes(call: Call, calls: Iterable[Call]) -> bool:
@@ -79,7 +93,7 @@ def _precedes_writes(call: Call, calls: Iterable[Call]) -> bool:
 def _observes_state(call: Call, model: Model) -> bool:
     """Return whether the call's result depends on the object's state, as that of a read or a lock acquisition does."""
     is_read = call.function in READS or (model.read_only(call) and call.response is not False)
-    if is_read or any(model.step is built_in.step for built_in in MODELS.values()):
+    if is_read or _is_built_in(model):
         return is_read
     if call.response not in (None, call.value):
         return True

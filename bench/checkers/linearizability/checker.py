@@ -1,26 +1,22 @@
 """Linearizability: each call appears to take effect at one instant between its invocation and its completion.
 
 `check_linearizable` checks any calls against any model (`bench.checkers.linearizability.models`). It partitions the
-calls by object and first tries the model's `shortcut`. For the remaining parts it interleaves both searches of
+calls by object and first tries the model's `shortcut`. For the remaining parts it interleaves the searches of
 `bench.checkers.linearizability.order_search`, so that a slow part or a slow search cannot hide a violation. The verdict
 is UNKNOWN if the `Budget` runs out, and ERROR if the history is malformed. `bench.checkers.linearizability.calls`
 applies this to a run.
 """
 
+import itertools
 import math
+import operator
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from bench.checkers.linearizability.data_types import prepare
 from bench.checkers.linearizability.models import Call, Model, format_value
-from bench.checkers.linearizability.order_search import (
-    DeadEnd,
-    ModelFailedError,
-    ObjectHistory,
-    OrderSearch,
-    breadth_first,
-    depth_first,
-)
+from bench.checkers.linearizability.order_search import DeadEnd, ModelFailedError, ObjectHistory, OrderSearch
 from bench.core.text import phrases
 from bench.core.verdict import Verdict
 from faults.phrases import counted
@@ -60,9 +56,10 @@ class Counterexample:
         others = (*part.calls[: dead_end.position], *part.calls[self.completed :])
         begun = (other for other in others if other.invoked_s <= call.completed_s)
         self.overlapping = tuple(other for other in begun if not other.known or other.completed_s >= call.invoked_s)
-        self.order = part.in_order(dead_end.order)
+        order, state = part.longest_order(dead_end)
+        self.order = order
         """The longest legal order found without `call`."""
-        self.state = dead_end.state
+        self.state = state
         """The model's state after `order`."""
         self.legal_responses: list[tuple[Call, tuple[Any, ...]]] = []
         """Each read among `call` and `overlapping`, with the values that it could have returned given `order`."""
@@ -77,11 +74,9 @@ class Counterexample:
         order = list(enumerate(self.order))
         after = max((position + 1 for position, other in order if other.completed_s < read.invoked_s), default=0)
         until = min((position for position, other in order if other.invoked_s > read.completed_s), default=len(order))
-        states = [model.initial]
-        for call in self.order[:until]:
-            states.append(model.step(states[-1], call))
+        states: Iterator[Any] = itertools.accumulate(itertools.chain([model.initial], self.order[:until]), model.step)
         responses: list[Any] = []
-        for state in states[after:]:
+        for state in itertools.islice(states, after, None):
             response = model.expected_response(state, read)
             if response not in responses:
                 responses.append(response)
@@ -145,13 +140,15 @@ def check_linearizable(calls: Sequence[Call], model: Model, budget: Budget | Non
     An error in the model gives ERROR; KeyboardInterrupt propagates. The budget is checked only between steps, so
     the caller must interrupt a step that hangs, with `bench.core.user_code.timeouts.time_limit` in the main thread.
     """
+    budget = budget or Budget()
+    began_s = budget.clock() if budget.clock is not None else 0.0
     problem = why_malformed(calls, model)
     if problem:
         return LinearizabilityResult(Verdict.ERROR if calls else Verdict.UNKNOWN, problem)
     try:
         by_object = model.partition(model.resolve_unknown(calls))
-        parts = {name: ObjectHistory(model, own_calls) for name, own_calls in by_object.items()}
-        return _Check(parts, budget or Budget()).result()
+        parts = {name: prepare(model, own_calls) for name, own_calls in by_object.items()}
+        return _Check(parts, budget, began_s).result()
     except Exception as error:  # noqa: BLE001  A user's model, or a comparison of its states, can raise anything.
         reason = f"the model {model.name} failed: {type(error).__name__}: {error}"
         return LinearizabilityResult(Verdict.ERROR, reason)
@@ -171,7 +168,7 @@ def why_malformed(calls: Sequence[Call], model: Model) -> str | None:
         if not model.supports(call):
             return f"the model {model.name} has no operation {call.function}"
     last_calls: dict[object, Call] = {}
-    for call in sorted(calls, key=lambda call: (call.invoked_s, call.completed_s)):
+    for call in sorted(calls, key=operator.attrgetter("invoked_s", "completed_s")):
         previous = last_calls.get(call.client)
         if previous is not None and previous.completed_s > call.invoked_s:
             at = f"{_label(previous)} at {previous.invoked_s:g} and {call.function} at {call.invoked_s:g}"
@@ -191,12 +188,12 @@ class _OverBudgetError(Exception):
 class _Check:
     """One linearizability check, which searches each object's history for a legal order under a shared budget."""
 
-    def __init__(self, parts: Mapping[str, ObjectHistory], budget: Budget) -> None:
+    def __init__(self, parts: Mapping[str, ObjectHistory], budget: Budget, began_s: float) -> None:
         self._parts = parts
         self._undecided: dict[str, dict[OrderSearch, int]] = {}
         """The running searches of each undecided part, with their states in memory."""
         self._budget = budget
-        self._began_s = budget.clock() if budget.clock is not None else 0.0
+        self._began_s = began_s
         self._steps = 0
 
     def result(self) -> LinearizabilityResult:
@@ -217,8 +214,9 @@ class _Check:
 
     def _search(self) -> Counterexample | None:
         for name, part in self._parts.items():
-            if not part.model.shortcut(part):
-                self._undecided[name] = {depth_first(part): 0, breadth_first(part): 0}
+            # A known data type makes the search itself as fast as a shortcut.
+            if type(part) is not ObjectHistory or not part.model.shortcut(part):
+                self._undecided[name] = dict.fromkeys(part.searches(), 0)
             self._steps += part.take_steps()
         slice_steps = FIRST_SLICE_STEPS
         while self._undecided:

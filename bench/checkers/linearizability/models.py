@@ -23,10 +23,11 @@ A history is linearizable if each object's subhistory is linearizable (Herlihy a
 splits the calls by object, which makes the check much faster.
 """
 
+import enum
 import math
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
 from bench.checkers.edn import Symbol, text
@@ -95,10 +96,13 @@ CallsByObject = Mapping[str, Sequence[Call]]
 StepFunction = Callable[[Any, Call], Any]
 
 
-def by_key(
-    calls: Sequence[Call], keys_of: Callable[[Call], Sequence[str]] = lambda call: [call.key or ""]
-) -> CallsByObject:
+def by_key(calls: Sequence[Call], keys_of: Callable[[Call], Sequence[str]] | None = None) -> CallsByObject:
     """Group the calls by key, so that each group can be checked alone. Keys that one call uses together are merged."""
+    parts: dict[str, list[Call]] = defaultdict(list)
+    if keys_of is None:
+        for call in calls:
+            parts[call.key or ""].append(call)
+        return dict(parts)
     parents: dict[str, str] = {}  # A union-find structure of the keys.
 
     def root(key: str) -> str:
@@ -111,7 +115,6 @@ def by_key(
     for first, *others in map(keys_of, calls):
         for other in others:
             parents[root(other)] = root(first)
-    parts: dict[str, list[Call]] = defaultdict(list)
     for call in calls:
         parts[root(keys_of(call)[0])].append(call)
     groups: dict[str, list[str]] = defaultdict(list)
@@ -122,6 +125,19 @@ def by_key(
 
 def _name_of_object(keys: Sequence[str]) -> str:
     return keys[0] if len(keys) == 1 else Symbol(", ".join(map(text, keys)))
+
+
+class DataType(enum.Enum):
+    """A kind of object whose rules the checker knows. Each has reads of its whole value, named as in `READS`."""
+
+    REGISTER = enum.auto()
+    """`cas` is `compare_and_set`, and any other write replaces the value by its argument."""
+    SEQUENCE = enum.auto()
+    """`append` extends a tuple by an element or a text by a text, and any other write replaces the value."""
+    SET = enum.auto()
+    """`add` adds an element, and any other write removes one."""
+    COUNTER = enum.auto()
+    """A write adds its `amount`, and may return the sum."""
 
 
 @dataclass(frozen=True)
@@ -142,6 +158,9 @@ class Model:
     """Resolves unknown outcomes from other calls, such as a read that saw the write."""
     shortcut: Callable[[Any], bool] = lambda _: False
     """A fast path that returns True if it finds a legal order for an `ObjectHistory`. The search is then skipped."""
+    data_type: Callable[[StepFunction, Sequence[Call]], DataType | None] = lambda _step, _calls: None
+    """Returns the type that the given `step` implements for the calls on one object, if any. A copy of a built-in
+    model with another `step` thus has none. Needs `expected_response`."""
 
     def supports(self, call: Call) -> bool:
         return not self.operations or call.function in self.operations
@@ -158,7 +177,9 @@ def as_model(rules: Model | type) -> Model:
 # Simple objects, one per key
 
 
-def _simple(name: str, initial: Hashable, as_state: Callable[[Any], Any], **writes: StepFunction) -> Model:
+def _simple(
+    name: str, data_type: DataType, initial: Hashable, as_state: Callable[[Any], Any], **writes: StepFunction
+) -> Model:
     """Return the model of an object that is read as a whole, such as a register.
 
     `as_state` converts a read's response to a state. `writes` has the step function of each write operation.
@@ -173,7 +194,8 @@ def _simple(name: str, initial: Hashable, as_state: Callable[[Any], Any], **writ
         return call.function in READS or (call.function == "cas" and call.known and call.response is False)
 
     operations = frozenset((*READS, *writes))
-    return Model(name, initial, step, by_key, read_only, operations, expected_response=lambda state, _: state)
+    model = Model(name, initial, step, by_key, read_only, operations, expected_response=lambda state, _: state)
+    return replace(model, data_type=lambda used_step, _: data_type if used_step is step else None)
 
 
 def _write(state: Any, call: Call) -> Any:
@@ -221,11 +243,14 @@ def _as_set(response: Any) -> Any:
     return elements if len(elements) == len(response or ()) else ILLEGAL
 
 
-register = _simple("register", None, lambda read: read, write=_write, put=_write, cas=compare_and_set)
-append = _simple("append", (), _as_list, append=lambda state, call: (*state, call.value))
-counter = _simple("counter", 0, lambda read: 0 if read is None else read, add=_add, dec=_add)
+register = _simple(
+    "register", DataType.REGISTER, None, lambda read: read, write=_write, put=_write, cas=compare_and_set
+)
+append = _simple("append", DataType.SEQUENCE, (), _as_list, append=lambda state, call: (*state, call.value))
+counter = _simple("counter", DataType.COUNTER, 0, lambda read: 0 if read is None else read, add=_add, dec=_add)
 set_model = _simple(
     "set",
+    DataType.SET,
     frozenset(),
     _as_set,
     add=lambda state, call: state | {call.value},

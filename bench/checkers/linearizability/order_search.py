@@ -14,23 +14,26 @@ caller interleaves them. Each yields its number of configurations in memory, and
 
 Three pruning rules save most of the work without changing the result. A read-only call is linearized as soon as it
 is legal. An unknown call that would change nothing is skipped. Identical unknown calls are used in order of
-invocation.
+invocation. `bench.checkers.linearizability.data_types` prunes much more for the built-in models.
 
 The completion that eliminates the last configuration ends the shortest illegal prefix, so a counterexample needs no
 second search.
 """
 
 import heapq
+import operator
 import traceback
 from bisect import insort
 from collections import deque
-from collections.abc import Generator, Hashable, Iterator, Sequence
+from collections.abc import Callable, Generator, Hashable, Iterator, Sequence
+from functools import cached_property
 from typing import Any, NamedTuple
 
 from bench.checkers.linearizability.models import ILLEGAL, Call, Model
 
 STEPS_PER_YIELD = 256
 """A search yields after this many model steps, so that the caller can check the budget and run another search."""
+_BY_COMPLETION = operator.attrgetter("completed_s", "invoked_s")
 
 
 class ModelFailedError(Exception):
@@ -72,19 +75,31 @@ class ObjectHistory:
 
     def __init__(self, model: Model, calls: Sequence[Call]) -> None:
         self.model = model
-        self.initial = model.initial
-        known = sorted((call for call in calls if call.known), key=lambda call: (call.completed_s, call.invoked_s))
+        self.initial: Any = model.initial
+        known = sorted((call for call in calls if call.known), key=_BY_COMPLETION)
         unknown = (call for call in calls if not call.known and not model.read_only(call))
         self.calls = [*known, *sorted(unknown, key=lambda call: call.invoked_s)]
         self.end = len(known)
         self.steps = 0
-        self.bits = [0] * self.end + [1 << number for number in range(len(self.calls) - self.end)]
-        """Each call's bit in the mask of open calls or, if its outcome is unknown, of used calls."""
-        self.predecessors = self._predecessors()
-        """For each unknown call, the bit of the previous identical call, or 0."""
-        self.completions = list(self._completions())
+        self.illegal_at: int | None = None
+        """A completion that no order gets past, once a search has proved that. Another that reaches it can stop."""
 
-    def _predecessors(self) -> list[int]:
+    def searches(self) -> list[OrderSearch]:
+        """Return the searches to interleave. The first that ends decides."""
+        return [depth_first(self), breadth_first(self)]
+
+    @cached_property
+    def bits(self) -> list[int]:
+        """Each call's bit in the mask of used unknown calls or, once `completions` is computed, of open calls."""
+        return [0] * self.end + [1 << number for number in range(len(self.calls) - self.end)]
+
+    @cached_property
+    def completions(self) -> list[_Completion]:
+        return list(self._completions())
+
+    @cached_property
+    def predecessors(self) -> list[int]:
+        """For each unknown call, the bit of the previous identical call, or 0."""
         last_bit: dict[Hashable, int] = {}
         predecessors = [0] * len(self.calls)
         for number in range(self.end, len(self.calls)):
@@ -174,12 +189,16 @@ class ObjectHistory:
             if new is not ILLEGAL and new != state:
                 yield mask, used | bit, new, (order[0] + 1, number, order)
 
-    def in_order(self, order: LegalOrder) -> tuple[Call, ...]:
+    def numbers_in(self, order: LegalOrder) -> list[int]:
         numbers: list[int] = []
         while order[0]:
             _, number, order = order
             numbers.append(number)
-        return tuple(self.calls[number] for number in reversed(numbers))
+        return numbers[::-1]
+
+    def longest_order(self, dead_end: DeadEnd) -> tuple[tuple[Call, ...], Any]:
+        """Return the calls in the dead end's legal order, and the model's state after them."""
+        return tuple(self.calls[number] for number in self.numbers_in(dead_end.order)), dead_end.state
 
 
 def _is_hashable(value: object) -> bool:
@@ -193,18 +212,21 @@ def _is_hashable(value: object) -> bool:
 def depth_first(part: ObjectHistory) -> OrderSearch:
     """Search for a linearization by backtracking. Yield the memory use, and return None on success or a `DeadEnd`."""
     visited: set[tuple[int, int, int, Any]] = set()
+    end = len(part.completions)
     farthest = DeadEnd(0, EMPTY_ORDER, part.initial)
     stack: list[tuple[int, Iterator[Configuration]]] = [(0, iter([(0, 0, part.initial, EMPTY_ORDER)]))]
     while stack:
         if part.steps >= STEPS_PER_YIELD:
             yield len(visited) + len(stack)
+            if farthest.position == part.illegal_at:
+                break
         position, children = stack[-1]
         child = next(children, None)
         if child is None:
             stack.pop()
             continue
         mask, used, state, order = child
-        while position < part.end:
+        while position < end:
             if not mask & part.bits[position]:
                 mask, order = part.linearize_reads(position, mask, state, order)
                 if not mask & part.bits[position]:
@@ -227,8 +249,33 @@ Frontier = dict[tuple[Any, int], dict[int, LegalOrder]]
 
 def breadth_first(part: ObjectHistory) -> OrderSearch:
     """Search for a linearization along all orders at once. Yield memory use; return None if found, else a `DeadEnd`."""
+    return _sweep(part, _keep_minimal)
+
+
+def between_bounds(part: ObjectHistory) -> OrderSearch:
+    """Search as `breadth_first` does, but first try two approximations whose cost does not grow with unknown calls.
+
+    The first keeps only one set of used unknown calls, so any order that it finds is legal. The second may use an
+    unknown call repeatedly, so any prefix that it rejects is illegal. If both stop at one completion, that is exact.
+    """
+    if part.end < len(part.calls):
+        lower = yield from _sweep(part, _keep_smallest)
+        if lower is None:
+            return None
+        upper = yield from _sweep(part, _keep_minimal, reuses_unknown=True)
+        part.illegal_at = None if upper is None else upper.position
+        if lower.position == part.illegal_at:
+            return lower
+    return (yield from breadth_first(part))
+
+
+_Keep = Callable[[Frontier, tuple[Any, int], int, LegalOrder], bool]
+
+
+def _sweep(part: ObjectHistory, keep: _Keep, *, reuses_unknown: bool = False) -> OrderSearch:
+    """Advance the configurations that `keep` accepts through all completions."""
     frontier: Frontier = {(part.initial, 0): {0: EMPTY_ORDER}}
-    for position in range(part.end):
+    for position in range(len(part.completions)):
         bit = part.bits[position]
         next_frontier: Frontier = {}
         visited: Frontier = {}
@@ -241,11 +288,13 @@ def breadth_first(part: ObjectHistory) -> OrderSearch:
             if part.steps >= STEPS_PER_YIELD:
                 yield kept + len(waiting)
             mask, used, state, order = waiting.popleft()
+            if reuses_unknown:
+                used = 0
             if not mask & bit:
                 mask, order = part.linearize_reads(position, mask, state, order)
             if mask & bit:
-                _keep_minimal(next_frontier, (state, mask ^ bit), used, order)
-            elif _keep_minimal(visited, (state, mask), used, order):
+                keep(next_frontier, (state, mask ^ bit), used, order)
+            elif keep(visited, (state, mask), used, order):
                 kept += 1
                 if order[0] >= farthest.order[0]:
                     farthest = DeadEnd(position, order, state)
@@ -267,4 +316,13 @@ def _keep_minimal(frontier: Frontier, key: tuple[Any, int], used: int, order: Le
     for more in [more for more in orders if used & ~more == 0]:
         del orders[more]
     orders[used] = order
+    return True
+
+
+def _keep_smallest(frontier: Frontier, key: tuple[Any, int], used: int, order: LegalOrder) -> bool:
+    """Make a partial linearization the only entry for `key` and return True, if it uses the fewest unknown calls."""
+    for other in frontier.get(key, ()):
+        if other.bit_count() <= used.bit_count():
+            return False
+    frontier[key] = {used: order}
     return True

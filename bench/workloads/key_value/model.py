@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from bench.checkers.edn import Symbol, text
 from bench.checkers.linearizability import models
-from bench.checkers.linearizability.models import ILLEGAL, Call, Model, StepFunction
+from bench.checkers.linearizability.models import ILLEGAL, Call, DataType, Model, StepFunction
 from bench.core.text.phrases import short
 from bench.workloads.key_value.requests import Item
 
@@ -308,9 +308,9 @@ def _without_unread_puts(calls: Sequence[Call]) -> Sequence[Call]:
 
     Such a put never makes a history legal. Clients of a dead node leave hundreds, which would exhaust the search.
     """
-    if any(call.function not in ("put", "get") for call in calls):
+    if all(call.known for call in calls) or any(call.function not in ("put", "write", *models.READS) for call in calls):
         return calls
-    read = {call.response for call in calls if call.function == "get"}
+    read = {call.response for call in calls if call.function in models.READS}
     return [call for call in calls if call.known or call.value in read]
 
 
@@ -378,15 +378,42 @@ RULES: Mapping[str, StepFunction] = {
     "append": _append,
     "cas": _cas,
 }
+
+
+def _step(state: StoreState, call: Call) -> Any:
+    return RULES[call.function](state, call)
+
+
+def _partition(calls: Sequence[Call]) -> models.CallsByObject:
+    has_batches = not {call.function for call in calls}.isdisjoint((*BATCHES, "get_all"))
+    return models.by_key(calls, keys_of if has_batches else None)
+
+
+def _data_type(step: StepFunction, calls: Sequence[Call]) -> DataType | None:
+    """Return the simpler type that a key has if no call reports or expects a log index."""
+    functions = {call.function for call in calls}.difference(models.READS, ("put", "write"))
+    if step is not _step and (step is not step_with_strict_deletes or "delete" in functions):
+        return None
+    for call in calls:
+        if call.version is not None or (call.function == "delete" and call.value is not None):
+            return None
+        if call.response is False and call.function != "cas":
+            return None
+    if functions <= {"cas", "delete"}:
+        return DataType.REGISTER
+    return DataType.SEQUENCE if functions <= {"append", "delete"} else None
+
+
 store = Model(
     name="kv",
     initial=StoreState(),
-    step=lambda state, call: RULES[call.function](state, call),
-    partition=lambda calls: models.by_key(calls, keys_of),
+    step=_step,
+    partition=_partition,
     read_only=lambda call: call.function in READS_OF_KEYS or _is_refused(call),
     operations=frozenset(RULES),
     expected_response=_legal_response,
     resolve_unknown=lambda calls: _resolve_from_reads(_without_unread_puts(calls)),
+    data_type=_data_type,
 )
 """An initially empty key-value store, which may acknowledge or refuse the deletion of an absent key."""
 

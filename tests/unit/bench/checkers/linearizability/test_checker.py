@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import itertools
 import math
 import random
@@ -14,7 +15,7 @@ import pytest
 
 from bench.backends.simulated.backend import SimulatedCluster
 from bench.checkers.linearizability.checker import Budget, LinearizabilityResult, check_linearizable
-from bench.checkers.linearizability.models import ILLEGAL, Call, Model, append, counter, register, set_model
+from bench.checkers.linearizability.models import ILLEGAL, Call, Model, append, by_key, counter, register, set_model
 from bench.checkers.linearizability.order_search import ObjectHistory
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Request, Response
@@ -231,15 +232,15 @@ def hard(width: int) -> list[Call]:
 
 
 def test_exhausted_budget_is_unknown() -> None:
-    calls = hard(20)
-    result = check(*calls, budget=Budget(steps=20_000))
+    check = functools.partial(check_linearizable, hard(20), Model("plain", None, register.step))
+    result = check(budget=Budget(steps=20_000))
     assert result.verdict == Verdict.UNKNOWN
     assert result.reason == "not decided within 20,000 steps, with 1 of 1 parts undecided"
     assert result.steps < 21_000
-    result = check(*calls, budget=Budget(in_memory=2_000))
+    result = check(budget=Budget(in_memory=2_000))
     assert "not decided with 2,000 search states in memory" in result.reason
     ticks = itertools.count()
-    result = check(*calls, budget=Budget(seconds=3, clock=lambda: next(ticks)))
+    result = check(budget=Budget(seconds=3, clock=lambda: next(ticks)))
     assert "not decided within 3 s" in result.reason
     with pytest.raises(ValueError, match="clock"):
         Budget(seconds=3)
@@ -248,7 +249,7 @@ def test_exhausted_budget_is_unknown() -> None:
 def test_hard_part_does_not_hide_an_illegal_one() -> None:
     at_k = [item._replace(key="k") for item in hard(25)]
     at_j = [call("write", 1, at=(0, 1), key="j"), call("read", None, 2, at=(2, 3), key="j")]
-    result = check(*at_k, *at_j, budget=Budget(steps=100_000))
+    result = check(*at_k, *at_j, model=Model("plain", None, register.step, by_key), budget=Budget(steps=100_000))
     assert result.verdict == Verdict.INVALID
     assert (result.counterexample and result.counterexample.part) == "j"
 
