@@ -7,7 +7,6 @@ is UNKNOWN if the `Budget` runs out, and ERROR if the history is malformed. `ben
 applies this to a run.
 """
 
-import itertools
 import math
 import operator
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -74,9 +73,11 @@ class Counterexample:
         order = list(enumerate(self.order))
         after = max((position + 1 for position, other in order if other.completed_s < read.invoked_s), default=0)
         until = min((position for position, other in order if other.invoked_s > read.completed_s), default=len(order))
-        states: Iterator[Any] = itertools.accumulate(itertools.chain([model.initial], self.order[:until]), model.step)
+        states = [model.initial]
+        for call in self.order[:until]:
+            states.append(model.step(states[-1], call))
         responses: list[Any] = []
-        for state in itertools.islice(states, after, None):
+        for state in states[after:]:
             response = model.expected_response(state, read)
             if response not in responses:
                 responses.append(response)

@@ -17,6 +17,9 @@ MAX_UNKNOWN_IN_SEARCH = 200
 """A counter with more unknown outcomes gets no search, because each one multiplies the possible orders."""
 SEARCH_STEPS = 300_000
 """The step limit of the search for a counter's order. If it runs out, the bounds alone decide."""
+SEARCH_STEPS_PER_CALL = 40
+"""Raises that limit for a long history, up to `MAX_SEARCH_STEPS`."""
+MAX_SEARCH_STEPS = 3_000_000
 UP = 0
 """The index of the sum of a counter's increments."""
 DOWN = 1
@@ -46,7 +49,8 @@ def check_in_one_pass(calls: Sequence[Call], model: Model) -> LinearizabilityRes
         if key and not covered_of_key and any(add.known for add in adds):
             unread_key = f" of key {key}"
     if model is counter and sum(not call.known for call in calls) <= MAX_UNKNOWN_IN_SEARCH:
-        result = check_linearizable(calls, model, Budget(SEARCH_STEPS))
+        steps = min(SEARCH_STEPS + SEARCH_STEPS_PER_CALL * len(calls), MAX_SEARCH_STEPS)
+        result = check_linearizable(calls, model, Budget(steps))
         if result.verdict is Verdict.INVALID:
             return result
     if unread_key or not covered:

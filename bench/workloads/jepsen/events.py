@@ -46,7 +46,7 @@ class JepsenEvent(msgspec.Struct, Generic[Value], rename={"version": "modify-ind
 def parse(source: str, decoder: msgspec.json.Decoder[Any]) -> Numbered:
     """Yield (line number, entry) for each entry of an EDN or JSON history. Raises UserError for a syntax error.
 
-    `decoder` is a fast path that turns a simple line into a `JepsenEvent`. Other entries are yielded as maps.
+    `decoder` is a fast path that turns simple lines into `JepsenEvent`s. Other entries are yielded as maps.
     """
     if in_list := re.fullmatch(r"(\s*)[\[(](.*[}\s,])[\])]\s*", source, re.DOTALL):
         source = in_list[1] + in_list[2]
@@ -58,14 +58,15 @@ def parse(source: str, decoder: msgspec.json.Decoder[Any]) -> Numbered:
         json_lines = lines if is_json else _as_json(block)
         for number, line, json_line in zip(itertools.count(first), lines, json_lines):
             # `_as_json` would corrupt a string that contains spaces or punctuation.
-            if is_json or '"' not in line or _PLAIN_STRINGS.fullmatch(line):
-                try:
-                    event = decoder.decode(json_line.strip(" ,"))
-                except (msgspec.DecodeError, ValueError, RecursionError):
-                    pass
-                else:
-                    yield number, event
-                    continue
+            is_plain = is_json or '"' not in line or _PLAIN_STRINGS.fullmatch(line)
+            try:
+                events = decoder.decode(f"[{json_line.strip(' ,')}]") if is_plain else []
+            except (msgspec.DecodeError, ValueError, RecursionError):
+                events = []
+            for event in events:
+                yield number, event
+            if events:
+                continue
             try:
                 yield from list(values([line], number))
             except UserError:  # A value may span lines.

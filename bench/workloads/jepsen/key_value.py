@@ -49,7 +49,7 @@ AMBIGUITY_ADVICE = (
 )
 
 Pairs = list[tuple[JepsenEvent[Any], JepsenEvent[Any]]]
-_DECODER = msgspec.json.Decoder(JepsenEvent[int | str | tuple[int | tuple[int | None, ...] | None, ...]])
+_DECODER = msgspec.json.Decoder(list[JepsenEvent[int | str | tuple[int | tuple[int | None, ...] | None, ...]]])
 """The usual events. A string inside a vector might have been a keyword, so that needs the exact parser."""
 _SIMPLE_TYPES = frozenset((int, str, bool, type(None)))
 _STORED_RUN = re.compile(r'\s*\{.*"event": ?"(invoked|completed)"')

@@ -21,7 +21,7 @@ from bench.workloads.transactions.workload import TRANSACTIONS, transactions_in
 from faults.errors import error_at_line
 
 OUTCOMES = {"ok": Outcome.OK, "fail": Outcome.FAILED, "info": Outcome.UNKNOWN}
-_DECODER = msgspec.json.Decoder(JepsenEvent[MicroOperations])
+_DECODER = msgspec.json.Decoder(list[JepsenEvent[MicroOperations]])
 
 
 def check_history(history: str | Iterable[Mapping[str, Any]], isolation: str) -> IsolationResult:

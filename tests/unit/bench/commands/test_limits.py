@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from bench.checkers.linearizability.models import Call, Model
 from bench.commands.check import MAX_HISTORY_BYTES
 from bench.control import api
 from bench.core.body import MAX_NODES
@@ -14,10 +15,14 @@ from bench.core.case import MAX_ENTRIES, Case
 from bench.core.files import MAX_JSON_BYTES, MIB, read_at_most
 from bench.core.operations import MAX_REQUEST_BYTES
 from bench.core.steps import MAX_CLIENTS
+from bench.core.user_code.timeouts import TimeLimitError
+from bench.core.verdict import Verdict
 from bench.pytest_plugin.options import MAX_SEEDS
 from bench.runs import case_file
+from bench.runs.history_file import check_calls
 from bench.search import search_result
 from bench.systems.config.reading import MAX_FILE_BYTES
+from bench.workloads.key_value.linearizability import kv
 from bench.workloads.key_value.requests import MAX_KEY_BYTES
 from faults.errors import UserError
 from node.web import bodies, client_api
@@ -113,6 +118,16 @@ def test_a_lack_of_memory_is_one_line(function: str, tmp_path: Path, monkeypatch
     history = tmp_path / "history.edn"
     history.write_text("{:type :invoke :f :read :process 0}\n{:type :ok :f :read :process 0}")
     assert "out of memory" in error_of("check", str(history))
+
+
+@pytest.mark.parametrize("model", [kv, Model("mine", None, lambda state, _: state)])
+def test_a_time_limit_outside_the_model_is_unknown(model: Model, monkeypatch: pytest.MonkeyPatch) -> None:
+    def prepare_for_too_long(*_: object) -> None:
+        raise TimeLimitError(11)
+
+    monkeypatch.setattr("bench.checkers.linearizability.checker.prepare", prepare_for_too_long)
+    verdict, reason, _ = check_calls([Call(0, "read", None, None, 0, 1)], model, 10)
+    assert (verdict, reason) == (Verdict.UNKNOWN, "not decided within 10 s")
 
 
 @pytest.mark.parametrize(

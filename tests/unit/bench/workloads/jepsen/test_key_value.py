@@ -436,3 +436,12 @@ def test_results_with_a_version_are_checked_by_their_values(shape: str, value_re
         for kind, value in (("invoke", argument), (end, result))
     ]
     assert check_linearizable(read(lines), register).verdict is verdict
+
+
+def test_lines_are_numbered_across_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bench.workloads.jepsen.events.BLOCK_CHARS", 50)
+    write = ["{:type :invoke, :process 0, :f :write, :value 1}", "{:type :ok, :process 0, :f :write, :value 1}", ""]
+    split_read = ["{:type :invoke, :process 0,", ":f :read}"]
+    assert len(read([*write * 5, *split_read])) == 6
+    with pytest.raises(UserError, match="line 18: process 0 must complete its call of line 16"):
+        read([*write * 5, *split_read, *write])
