@@ -1,7 +1,8 @@
 """The lines of a node's log that report a panic or corruption."""
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from itertools import compress, count
 from typing import NamedTuple
 
 import msgspec
@@ -41,9 +42,9 @@ SUSPICIOUS = (
 )
 """A node may repair corruption, and Python code may assert to reject a request, so these are only notes.
 Options such as --corrupt-check do not match."""
-KEYWORDS = re.compile(
-    "pani|fatal|assert|invariant|check failed|exception in|data race|sanitizer|runtime error|corrupt"
-    "|sigsegv|sigbus|signal 11|terminate called"
+KEYWORDS = (
+    *("pani", "fatal", "assert", "invariant", "check failed", "exception in", "data race", "sanitizer"),
+    *("runtime error", "corrupt", "sigsegv", "sigbus", "signal 11", "terminate called"),
 )
 """Every built-in pattern contains one of these. Looking for them is far faster than the patterns."""
 ERROR = re.compile(r"(?i)\b(fatal|cannot|failed|\w*error|\w*exception)\b")
@@ -117,10 +118,10 @@ class LogPatterns(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
         Colour codes and the escapes of JSON and logfmt do not prevent a match.
         """
-        text = _unescaped(COLOUR.sub("", line)) if "\x1b" in line or "\\" in line else line
+        text = _plain(line)
         panics = self.invalid
         others = tuple(expected)
-        if KEYWORDS.search(text.lower()):
+        if any(map(text.lower().__contains__, KEYWORDS)):
             panics = (*panics, *PANICS)
             others = (*others, *SUSPICIOUS)
         panic = _search(panics, text, line)
@@ -129,6 +130,26 @@ class LogPatterns(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             return None
         matched = tuple(pattern for pattern in expected if _search([pattern], text, line))
         return LogMatch(panic is not None, matched, match)
+
+    def candidates(self, lines: Sequence[str], expected: Sequence[str] = ()) -> list[str]:
+        """Return the lines that `search` may match, in order. This is far faster than a search of each line."""
+        texts = list(map(_plain, lines)) if _has_escapes("".join(lines)) else lines
+        positions = set(positions_with(KEYWORDS, texts))
+        for pattern in map(re.compile, (*self.invalid, *expected)):
+            positions.update(compress(count(), map(pattern.search, lines)))
+            if texts is not lines:
+                positions.update(compress(count(), map(pattern.search, texts)))
+        return [lines[position] for position in sorted(positions)]
+
+
+def positions_with(keywords: Iterable[str], lines: Sequence[str]) -> list[int]:
+    """Return the positions of the lines that contain any of the lower-case `keywords`, in any case."""
+    whole = "\n".join(lines).lower()
+    present = [keyword for keyword in keywords if keyword in whole]
+    if not present:
+        return []
+    lowered = list(enumerate(map(str.lower, lines)))
+    return sorted({position for keyword in present for position, line in lowered if keyword in line})
 
 
 def readable(line: str) -> str:
@@ -204,6 +225,14 @@ def pattern_as_text(pattern: str) -> str:
 def _escaped(text: str) -> str:
     """Escape the text for a regular expression, but leave spaces and hyphens readable."""
     return re.sub(r"\\([ -])", r"\1", re.escape(text))
+
+
+def _has_escapes(text: str) -> bool:
+    return "\x1b" in text or "\\" in text
+
+
+def _plain(line: str) -> str:
+    return _unescaped(COLOUR.sub("", line)) if _has_escapes(line) else line
 
 
 def _unescaped(text: str) -> str:

@@ -16,6 +16,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from bench.core import secrets
+from bench.systems.log_format import OutputRecord
 from faults import locks
 from faults.errors import without_colours
 from faults.processes.managed import ManagedProcess, launch_program
@@ -35,6 +36,13 @@ PIPE_BYTES = 1 << 20
 BUSY_BYTES = 1 << 16
 """The amount of output after which the next poll follows at once."""
 CHUNK_BYTES = 1 << 20
+BATCH_LINES = 1000
+"""The most lines that are checked and logged together, and so share one time."""
+KEPT_BYTES = 1 << 20
+"""The amount of a process's first output, and of its latest, that `OutputFile` always keeps."""
+MAX_OUTPUT_BYTES = 16 << 20
+"""The amount of further output after which `OutputFile` drops lines."""
+GAP = b"[raft-bench: earlier lines are in cluster.log, except for the very long ones below]\n"
 COMPARED_BYTES = 256
 """The tail of a log file that is compared to detect truncation. The size alone misses it if the file has regrown."""
 
@@ -92,12 +100,53 @@ class LogFiles:
             self._files[inode] = io.FileIO(path)
 
 
+class OutputFile:
+    """The file to which one process's output is appended.
+
+    With `drops_old`, the middle of a large output is dropped, except for the lines that the cluster log truncates.
+    """
+
+    def __init__(self, path: Path, *, drops_old: bool) -> None:
+        self.path = path
+        path.touch(mode=0o600)
+        self._drops_old = drops_old
+        self._kept_until = path.stat().st_size + KEPT_BYTES
+        self._gap = GAP
+
+    def append(self, data: bytes) -> None:
+        """Raises OSError."""
+        with self.path.open("ab") as file:
+            file.write(data)
+            size = file.tell()
+        if self._drops_old and size > self._kept_until + MAX_OUTPUT_BYTES:
+            self._drop_middle(size - KEPT_BYTES)
+
+    def _drop_middle(self, until: int) -> None:
+        with self.path.open("r+b") as file:
+            file.seek(self._kept_until - 1)
+            file.readline()
+            start = file.tell()
+            if start >= until:  # One line fills the middle, and may be unfinished.
+                self._kept_until = start
+                return
+            long_lines = []
+            while file.tell() < until and (lines := file.readlines(min(CHUNK_BYTES, until - file.tell()))):
+                long_lines += [line for line in lines if len(line) > MAX_LINE_CHARS or not line.endswith(b"\n")]
+            latest = file.read()
+            file.seek(start)
+            file.writelines([self._gap, *long_lines])
+            self._kept_until = file.tell()
+            self._gap = b""
+            file.write(latest)
+            file.truncate()
+
+
 class ProgramProcess:
     """A node's process that runs an unmodified program under the syscall interceptor, and logs its output.
 
     It runs in `folder`, and its output is kept in `home`. `log_files` are wildcards for more logs in `home`, whose new
-    lines count as output. `on_line` gets each line before it is logged. With `shares_memory`, the shared memory that it
-    leaves behind is removed.
+    lines count as output. `on_lines` gets the lines before they are logged. With `shares_memory`, the shared memory
+    that it leaves behind is removed. For `drops_old_output`, see `OutputFile`.
     """
 
     def __init__(
@@ -110,17 +159,17 @@ class ProgramProcess:
         stream: logging.Handler,
         env: Mapping[str, str],
         folder: Path,
-        on_line: Callable[[str], None],
+        on_lines: Callable[[Sequence[str]], None],
         log_files: Sequence[str] = (),
         shares_memory: bool = True,
+        drops_old_output: bool = False,
     ) -> None:
-        self._on_line = on_line
-        self._output = home / "stdout.log"
-        self._output.touch(mode=0o600)
+        self._on_lines = on_lines
+        self._output = OutputFile(home / "stdout.log", drops_old=drops_old_output)
         self._tail = b""
         self._partial_lines: dict[int, bytes] = {}
         """The unfinished last line of each source, by file descriptor."""
-        self._log_files = LogFiles(log_files, home, self._output)
+        self._log_files = LogFiles(log_files, home, self._output.path)
         self._pipe_lock = locks.Lock()
         self.name = name
         self._stream = stream
@@ -164,7 +213,7 @@ class ProgramProcess:
             self._pipe.close()
             self._log_files.close()
         for line in filter(None, self._partial_lines.values()):
-            self._forward_line(line)
+            self._forward_lines([line.decode(errors="replace")])
 
     def _forward_available(self) -> int:
         """Forward new output and log lines to the cluster log, and store the output. Return the output's byte count."""
@@ -177,36 +226,43 @@ class ProgramProcess:
             if not data:
                 return 0
             # The watchdog reports a full disk. If this thread ended, the program would block on its output.
-            with contextlib.suppress(OSError), self._output.open("ab") as output:
-                output.write(data)
+            with contextlib.suppress(OSError):
+                self._output.append(data)
             self._forward(self._pipe.fileno(), data)
             return len(data)
 
     def _forward(self, source: int, data: bytes) -> None:
         self._tail = (self._tail + data)[-TAIL_BYTES:]
-        *lines, partial = (self._partial_lines.get(source, b"") + data).split(b"\n")
+        whole, newline, partial = (self._partial_lines.get(source, b"") + data).rpartition(b"\n")
+        lines = whole.decode(errors="replace").split("\n") if newline else []
         if len(partial) > PIPE_BYTES:  # Split a very long line with overlap, so that no error is cut in two.
-            lines.append(partial)
+            lines.append(partial.decode(errors="replace"))
             partial = partial[-MAX_LINE_CHARS:]
         self._partial_lines[source] = partial
-        for line in lines:
-            self._forward_line(line)
+        for start in range(0, len(lines), BATCH_LINES):
+            self._forward_lines(lines[start : start + BATCH_LINES])
 
-    def _forward_line(self, data: bytes) -> None:
-        line = data.decode(errors="replace").rstrip()
-        self._on_line(line)
-        self._log(without_colours(line), printed=line)
+    def _forward_lines(self, lines: Sequence[str]) -> None:
+        printed = list(map(str.rstrip, lines))
+        self._on_lines(printed)
+        text = "\n".join(printed)
+        if "\x1b" in text or max(map(len, printed)) > MAX_LINE_CHARS:
+            text = "\n".join(line[:MAX_LINE_CHARS] for line in without_colours(text).split("\n"))
+        self._emit(OutputRecord(text, printed))
 
-    def _log(self, text: str, level: int = logging.INFO, printed: str = "", given: Collection[str] = ()) -> None:
-        """Write `text` to the cluster log. `printed` is the program's original line, attached for error detection.
+    def _log(self, text: str, level: int = logging.INFO, given: Collection[str] = ()) -> None:
+        """Write the bench's remark about the program to the cluster log, where no error pattern applies to it.
 
         `given` has the program's secrets, which the run must know before the first line of its output.
         """
         record = logging.LogRecord("log", level, __file__, 0, text[:MAX_LINE_CHARS], None, None)
+        record.printed = ()
+        record.secrets = given
+        self._emit(record)
+
+    def _emit(self, record: logging.LogRecord) -> None:
         record.created = time.time()  # A test may have frozen the clock that `logging` reads.
         record.node = self.name
-        record.printed = printed
-        record.secrets = given
         self._stream.handle(record)
 
 

@@ -120,7 +120,7 @@ class LiveApplication(LiveProgram):
             # Python buffers its output if that is a pipe, and a test would wait in vain for a line.
             env={**inherited, "PYTHONUNBUFFERED": "1", **launch.env},
             folder=Path(launch.folder),
-            on_line=self._lines.append,
+            on_lines=self._lines.extend,
             shares_memory=False,  # What it leaves in /dev/shm may be its result.
         )
 

@@ -2,10 +2,10 @@
 
 import logging
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
-from bench.checkers.logs import LogPatterns
+from bench.checkers.logs import LogPatterns, positions_with
 from bench.core.evidence import LogLine
 from bench.core.expected import Expected
 from bench.core.timeline import Logged, Timeline
@@ -63,8 +63,12 @@ class ErrorScanner:
         self._recent: dict[object, dict[str, float]] = {}
         """For each node and kind of line, the times of the messages that were just recorded."""
 
-    def scan(self, node: str, line: str) -> None:
-        """Record a log line that matches an error pattern or an expected one. Repeats and floods are dropped."""
+    def scan(self, node: str, lines: Sequence[str]) -> None:
+        """Record the log lines that match an error pattern or an expected one. Repeats and floods are dropped."""
+        for line in self._patterns.candidates(lines, self._expected):
+            self._scan_line(node, line)
+
+    def _scan_line(self, node: str, line: str) -> None:
         found = self._patterns.search(line, self._expected)
         if found is None:
             return
@@ -79,10 +83,14 @@ class ErrorScanner:
             self._timeline.record(Logged(now_s, node, self._hide(shown.excerpt), panic, found.expected))
 
 
+def count_received_snapshots(lines: Sequence[str]) -> int:
+    return sum(reports_received_snapshot(lines[position]) for position in positions_with(["snapshot"], lines))
+
+
 def reports_received_snapshot(line: str) -> bool:
     """Return whether a log line says that its node has got a snapshot from a peer."""
     line = line.lower()
-    return "snapshot" in line and bool(RECEIVED_SNAPSHOT.search(line)) and not NOT_RECEIVED.search(line)
+    return bool(RECEIVED_SNAPSHOT.search(line)) and not NOT_RECEIVED.search(line)
 
 
 def parse_line(text: str) -> LogLine | None:

@@ -2,7 +2,7 @@
 
 import contextlib
 import threading
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 
 from bench.backends.live.node import LiveNode
@@ -53,6 +53,14 @@ class Triggers:
         is_needed = any(watch.trigger.call for watch in self._armed)
         for name, node in self._nodes.items():
             node.watcher.on_call = partial(self.on_event, name) if is_needed else None
+
+    def on_lines(self, node: str, lines: Iterable[str]) -> None:
+        """Pass the node's log lines to `on_event`, if any subscription is waiting for a line."""
+        with self._lock:
+            is_needed = any(watch.trigger.log for watch in self._armed if watch not in self._firing)
+        if is_needed:
+            for line in lines:
+                self.on_event(node, line)
 
     def on_event(self, node: str, event: FileSyscall | str) -> Breakpoint | None:
         """Start the callback of the first subscription (`Watch`) that is waiting for this syscall or log line.

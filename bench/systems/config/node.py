@@ -183,7 +183,8 @@ class ConfiguredNode(ProgramProcess):
             stream=stream,
             env=self._env,
             folder=folder / fill(config.working_folder, fields),
-            on_line=self._scan_line,
+            on_lines=self._scan_lines,
+            drops_old_output=True,
             log_files=logs,
         )
 
@@ -343,10 +344,10 @@ class ConfiguredNode(ProgramProcess):
 
     # Startup and exit
 
-    def _scan_line(self, line: str) -> None:
-        if self.is_forming:
-            self.handshake_errors.scan(line[:MAX_LINE_CHARS])  # Scanning a very long line would block the node.
-        if self.ready_check in line and not self._is_polled:
+    def _scan_lines(self, lines: Sequence[str]) -> None:
+        if self.is_forming:  # Scanning a very long line would block the node.
+            self.handshake_errors.scan([line[:MAX_LINE_CHARS] for line in lines])
+        if not (self._has_started or self._is_polled) and any(self.ready_check in line for line in lines):
             self._has_started = True
 
     @property

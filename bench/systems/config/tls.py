@@ -5,11 +5,12 @@ import re
 import socket
 import ssl
 from base64 import b64encode
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple, Self
 from urllib.parse import unquote, urljoin, urlsplit
 
+from bench.checkers.logs import positions_with
 from bench.systems.config.schema import TlsTable
 from bench.systems.config.templates import fill
 from faults import freezes
@@ -28,6 +29,8 @@ HANDSHAKE_ERROR = re.compile(
     r"|invalid peer certificate|self.signed.certificate.in|not match any of DNSNames|alert.handshake.failure"
 )
 """The error messages of Go, OpenSSL, Java, Erlang and rustls. A bare EOF is excluded, because port probes cause it."""
+HANDSHAKE_KEYWORDS = ("x509", "certificate", "unknown", "wrong", "layer", "handshake", "https", "notssl", "dnsnames")
+"""Every match of `HANDSHAKE_ERROR` contains one of these. Looking for them is far faster than the pattern."""
 
 
 class HandshakeErrors:
@@ -39,9 +42,12 @@ class HandshakeErrors:
         """The time from the first line to the last."""
         self._first_s: float | None = None
 
-    def scan(self, line: str) -> None:
-        if not HANDSHAKE_ERROR.search(line):
-            return
+    def scan(self, lines: Sequence[str]) -> None:
+        for position in positions_with(HANDSHAKE_KEYWORDS, lines):
+            if HANDSHAKE_ERROR.search(lines[position]):
+                self._note(lines[position])
+
+    def _note(self, line: str) -> None:
         now_s = freezes.awake_s()
         self._first_s = self._first_s or now_s
         self.lasted_s = now_s - self._first_s

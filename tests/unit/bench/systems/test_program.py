@@ -1,4 +1,4 @@
-"""Log files are followed from their present end, through rotation and truncation."""
+"""Log files are followed from their present end, through rotation and truncation. A large output is shortened."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from bench.systems.program import LogFiles
+from bench.systems import program
+from bench.systems.program import GAP, MAX_LINE_CHARS, LogFiles, OutputFile
 
 
 @pytest.fixture
@@ -41,3 +42,23 @@ def test_rotated_file_is_read_to_its_end(tmp_path: Path, logs: LogFiles) -> None
     (tmp_path / "a.log").rename(tmp_path / "a.log.1")
     (tmp_path / "a.log").write_text("first\n")
     assert new_text(logs) == "last\nfirst\n"
+
+
+@pytest.mark.parametrize("chunk_bytes", [77, 5000])
+def test_a_large_output_keeps_its_ends_and_its_long_lines(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, chunk_bytes: int
+) -> None:
+    monkeypatch.setattr(program, "KEPT_BYTES", 100)
+    monkeypatch.setattr(program, "MAX_OUTPUT_BYTES", 1000)
+    lines = [b"line %d\n" % number for number in range(5000)]
+    for number in 1000, 3000:
+        lines[number] = b"%d" % number * MAX_LINE_CHARS + b"\n"
+    data = b"".join(lines)
+    output = OutputFile(tmp_path / "stdout.log", drops_old=True)
+    for start in range(0, len(data), chunk_bytes):
+        output.append(data[start : start + chunk_bytes])
+    kept = output.path.read_bytes().splitlines(keepends=True)
+    kept.remove(GAP)
+    assert len(kept) < 200
+    assert kept == list(filter(set(kept).__contains__, lines))
+    assert {*lines[:10], lines[1000], lines[3000], *lines[-5:]} <= set(kept)

@@ -5,10 +5,12 @@ from __future__ import annotations
 import logging
 import time
 
+import pytest
+
 from bench.backends.live.log import MAX_MESSAGES, ErrorScanner, last_lines
 from bench.checkers.logs import LogPatterns
 from bench.core.timeline import Logged, Timeline, select
-from bench.systems.log_format import RunFormatter
+from bench.systems.log_format import OutputRecord, RunFormatter
 
 
 def test_last_lines_returns_the_end_of_the_output() -> None:
@@ -25,6 +27,20 @@ def test_log_time_is_relative_to_the_start_of_the_run() -> None:
     assert line.split()[1:] == ["INFO", "node:", "it", "leads"]
 
 
+def test_each_line_of_a_batch_gets_the_time_and_level() -> None:
+    lines = ["100% done", "", "  at Main"]
+    text = RunFormatter(time.monotonic()).format(OutputRecord("\n".join(lines), lines))
+    assert [line.split(" INFO    log: ")[1] for line in text.split("\n")] == lines
+
+
+@pytest.mark.parametrize(
+    "line", ["PANIC: no space", "pa\x1b[1mnic: coloured", r'{"msg":"lost \"x\""}', r"raw\tonly", "evicted", "bad sum"]
+)
+def test_a_match_is_found_among_other_lines(line: str) -> None:
+    patterns = LogPatterns(invalid=("^bad sum$", 'lost "x"', r"raw\\t"))
+    assert patterns.candidates(["İ listening", line, "ready"], expected=["^evicted"]) == [line]
+
+
 def noted(lines: list[str]) -> list[str]:
     """Return the lines that are recorded as errors. "later" stands for a second without any line."""
     now_s = 0.0
@@ -33,7 +49,7 @@ def noted(lines: list[str]) -> list[str]:
     for line in lines:
         if line == "later":
             now_s += 1
-        scanner.scan("n1", line)
+        scanner.scan("n1", [line])
     return [error.line for error in select(timeline, Logged)]
 
 
