@@ -70,7 +70,7 @@ def attach(
             item.user_properties.append(("cluster_note", f"a node's own copy was not compared: {found.reason}"))
     if verdict.exit_status:
         stored = run.stored
-        view = RunView(stored, evidence(), run.results, stored.case(), list(read_log(stored)))
+        view = RunView(stored, evidence(), run.results, stored.case(), read_log(stored))
         headline, *lines = _section(view, result, name_in_file(item))
         if has_headline or not headline.endswith(result.reason):
             lines.insert(0, headline)
@@ -84,7 +84,7 @@ def attach_events(item: pytest.Item, run: Run, evidence: Callable[[], Evidence],
     whole = evidence()
     until_s = max((began.at_s for began in whole.records(RecoveryBegan)), default=whole.end_s)
     lines = event_listing.lines(whole.until(until_s), since_s)
-    log = [line for line in read_log(run.stored) if line.at_s >= since_s]
+    log = (line for line in read_log(run.stored) if line.at_s >= since_s)
     lines += terminal.sections(application_excerpts(log, whole.until(until_s), None))
     item.add_report_section("call", "cluster", "\n".join(["faults and events, in seconds from the start", *lines]))
 

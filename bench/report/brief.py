@@ -74,7 +74,7 @@ def brief(view: RunView, results: Sequence[CheckResult], replay: str, rows: floa
 def early_brief(folder: Path, evidence: Evidence, result: CheckResult) -> str:
     """Return the one-screen summary of the violation `result`, for the unfinished run in `folder`."""
     run = store.read(folder)
-    view = RunView(run, evidence, (result,), None, list(read_log(run)))
+    view = RunView(run, evidence, (result,), None, read_log(run))
     lines = brief(view, [replace(result, advice=(), remedies=())], "")
     lines[-1] = f"the run continues, and then writes the report: {terminal.relative_path(run.report)}"
     return "\n".join(lines)

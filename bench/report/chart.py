@@ -5,7 +5,7 @@ a violation, the operations closest to a fault or role change are drawn.
 """
 
 import itertools
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 import msgspec
 
@@ -45,7 +45,7 @@ def chart_of(
     members: Sequence[str],
     violation: CheckResult | None = None,
     *,
-    log: Sequence[LogLine] = (),
+    log: Iterable[LogLine] = (),
     final_burst_s: tuple[float, float] | None = None,
     from_s: float = 0.0,
     now_s: float | None = None,

@@ -6,8 +6,12 @@ patterns before and after a fault, so they drop out however many they are.
 
 import math
 import re
-from collections import defaultdict
+from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from functools import lru_cache
+from itertools import chain, islice
+from operator import itemgetter
 from typing import NamedTuple
 
 from bench.checkers.logs import CAUSE, COLOUR, LogPatterns, readable
@@ -32,6 +36,10 @@ LINES_BEFORE_PANIC = 3
 PANIC_WINDOW_S = 5
 """A panic explains a crash only if it comes within this time of the process's last line."""
 MAX_LINE_CHARS = 200
+MAX_LOADED_BYTES = 4 << 20
+"""The size up to which a log is held in memory, where it takes three times as much."""
+BATCH_LINES = 1000
+DIGITS_TO_ZERO = bytes.maketrans(b"123456789", b"000000000")
 LIVE_LINE = re.compile(r"(?P<node>\S+) +(?P<at_s>\d+\.\d{4}) (?=[A-Z]+ )(?:INFO +log: ?)?(?P<text>.*)")
 SIMULATED_LINE = re.compile(r" *(?P<at_s>\d+\.\d{4})  (?P<node>\S+) +(?P<text>.*)")
 FRAME = re.compile(r"\s+at ")
@@ -64,7 +72,7 @@ class Excerpt(NamedTuple):
 
 def log_excerpts(run: StoredRun, evidence: Evidence, result: CheckResult | None) -> dict[str, list[str]]:
     """Return {heading: lines} from node and application logs, up to the time of `result` or the scenario's end."""
-    log = list(read_log(run))
+    log = read_log(run)
     of_nodes = error_excerpt(evidence, result) | node_excerpt(log, evidence, result).sections
     of_applications = application_excerpts(log, evidence, result)
     if result and result.verdict is Verdict.FAILED:  # The user's own assertion is about the user's own programs.
@@ -77,15 +85,15 @@ def _end_s(evidence: Evidence, result: CheckResult | None) -> float:
 
 
 def application_excerpts(
-    log: Sequence[LogLine], evidence: Evidence, result: CheckResult | None
+    log: Iterable[LogLine], evidence: Evidence, result: CheckResult | None
 ) -> dict[str, list[str]]:
     """Return {heading: lines} with each application's last output before `result`. Similar lines are not merged."""
     until_s = _end_s(evidence, result)
-    excerpts = {}
-    for name in evidence.applications:
-        if lines := [line for line in log if line.node == name and line.at_s <= until_s + LATE_OUTPUT_S]:
-            excerpts[f"the last lines of {name}"] = list(map(_format, lines[-APPLICATION_LINES:]))
-    return excerpts
+    last: dict[str, deque[LogLine]] = {name: deque(maxlen=APPLICATION_LINES) for name in evidence.applications}
+    for line in log if last else ():
+        if line.node in last and line.at_s <= until_s + LATE_OUTPUT_S:
+            last[line.node].append(line)
+    return {f"the last lines of {name}": list(map(_format, lines)) for name, lines in last.items() if lines}
 
 
 def error_excerpt(evidence: Evidence, result: CheckResult | None, limit: int = 0) -> dict[str, list[str]]:
@@ -111,21 +119,25 @@ def error_excerpt(evidence: Evidence, result: CheckResult | None, limit: int = 0
     return {heading: lines} if lines else {}
 
 
-def node_excerpt(log: Sequence[LogLine], evidence: Evidence, result: CheckResult | None, limit: int = 0) -> Excerpt:
+def node_excerpt(log: Iterable[LogLine], evidence: Evidence, result: CheckResult | None, limit: int = 0) -> Excerpt:
     """Return a crashed node's panic, or else the kinds of log lines that first appeared after the suspected fault.
 
-    `limit` is the maximum number of lines; 0 selects the default.
+    `limit` is the maximum number of lines; 0 selects the default. `log` may be read twice.
     """
     until_s = _end_s(evidence, result)
     nodes = {start.node for start in evidence.records(Started)}
     if result and result.verdict is Verdict.CRASH and nodes.intersection(result.nodes[:1]):
         own = _lines_of_process(log, result.nodes[0], until_s, evidence)
+        last = list(deque(own, STACK_LINES + LINES_BEFORE_PANIC))
+        if not last:
+            return Excerpt({})
         heading = f"the log of {result.nodes[0]} at its crash"
-        if own and own[-1].at_s < until_s - PANIC_WINDOW_S:
-            heading = f"the log of {result.nodes[0]}, which ends {until_s - own[-1].at_s:.0f} s before its crash"
-        rows = _around_panic(own, limit or STACK_LINES)
+        if last[-1].at_s < until_s - PANIC_WINDOW_S:
+            heading = f"the log of {result.nodes[0]}, which ends {until_s - last[-1].at_s:.0f} s before its crash"
+        own = _lines_of_process(log, result.nodes[0], until_s, evidence)
+        rows = _around_panic(own, last, limit or STACK_LINES)
         formatted = [_format(line._replace(message=row)) for line, row in rows]
-        return Excerpt({heading: formatted} if own else {}, lines=[line for line, _ in rows])
+        return Excerpt({heading: formatted}, lines=[line for line, _ in rows])
     fault_s = _suspected_fault_s(evidence, result, until_s)
     read_until_s = until_s + LATE_OUTPUT_S if until_s < evidence.end_s else until_s
     ranked = _new_lines((line for line in log if line.node in nodes and line.at_s <= read_until_s), evidence, fault_s)
@@ -144,11 +156,37 @@ def node_excerpt(log: Sequence[LogLine], evidence: Evidence, result: CheckResult
 class NewLine(NamedTuple):
     line: LogLine
     """The first line of its pattern since the fault."""
-    nodes: list[str]
-    """The node of each line with that pattern."""
+    nodes: Counter[str]
+    """The number of lines with that pattern, by node."""
     is_repeat: bool
     """Whether the pattern has also followed a fault of an earlier round or test."""
     severity: int
+
+
+@dataclass(slots=True)
+class _Occurrences:
+    """The lines of one pattern."""
+
+    first_s: float
+    precedes_fault: bool = False
+    since_fault: LogLine | None = None
+    """The first line since the fault."""
+    nodes: Counter[str] = field(default_factory=Counter)
+    """The number of lines since the fault, by node."""
+
+
+def _by_pattern(log: Iterable[LogLine], fault_s: float) -> dict[str, _Occurrences]:
+    by_pattern: dict[str, _Occurrences] = {}
+    for line in log:
+        if STACK_FRAME.match(line.message) or not (pattern := _pattern(line.message)):
+            continue
+        seen = by_pattern.get(pattern) or by_pattern.setdefault(pattern, _Occurrences(line.at_s))
+        if line.at_s < fault_s:
+            seen.precedes_fault = True
+        else:
+            seen.since_fault = seen.since_fault or line
+            seen.nodes[line.node] += 1
+    return by_pattern
 
 
 def _with_node_first(ranked: Sequence[NewLine], node: str, count: int) -> list[NewLine]:
@@ -175,27 +213,20 @@ def _new_lines(log: Iterable[LogLine], evidence: Evidence, fault_s: float | None
     A warning or error that first followed an earlier fault counts too, because a fault may do harm only when repeated.
     If `fault_s` is None, every kind counts, and later lines come first within a severity.
     """
-    by_pattern: dict[str, list[LogLine]] = defaultdict(list)
-    for line in log:
-        if not STACK_FRAME.match(line.message):
-            by_pattern[_pattern(line.message)].append(line)
-    by_pattern.pop("", None)
     since_s = fault_s or 0.0
     healthy_until_s = min([since_s, *(period.since_s for period in fault_periods(evidence.timeline))])
     ready_s = next((ready.at_s for ready in evidence.records(Ready) if not ready.is_forming), 0.0)
     found = []
-    for pattern, lines in by_pattern.items():
-        later = [line for line in lines if line.at_s >= since_s]
-        if not later or lines[0].at_s < healthy_until_s:
+    for pattern, seen in _by_pattern(log, since_s).items():
+        if seen.since_fault is None or seen.first_s < healthy_until_s:
             continue
-        is_repeat = len(later) < len(lines)
-        severity = _severity(later[0].message, pattern)
-        if is_repeat:
+        severity = _severity(seen.since_fault.message, pattern)
+        if seen.precedes_fault:
             severity -= 2
-        if lines[0].at_s < ready_s:  # The cluster started despite this line.
+        if seen.first_s < ready_s:  # The cluster started despite this line.
             severity = min(severity, 0)
         if severity >= 0:
-            found.append(NewLine(later[0], [line.node for line in later], is_repeat, severity))
+            found.append(NewLine(seen.since_fault, seen.nodes, seen.precedes_fault, severity))
     found.sort(key=lambda new: new.line.at_s, reverse=fault_s is None)
     return sorted(found, key=lambda new: -new.severity)
 
@@ -205,7 +236,16 @@ def _pattern(message: str) -> str:
 
     For a JSON line, only the level, message and error fields are used.
     """
-    text = COLOUR.sub("", message[:MAX_COMPARED_CHARS])
+    text = message[:MAX_COMPARED_CHARS]
+    if "\x1b" in text or "\\" in text:
+        text = COLOUR.sub("", text)
+    # Most lines differ only in their digits, and so share an entry of the cache.
+    return _words(text.encode(errors="replace").translate(DIGITS_TO_ZERO))
+
+
+@lru_cache(maxsize=4096)
+def _words(message: bytes) -> str:
+    text = message.decode()
     if text.startswith("{") and ('msg"' in text or 'message"' in text):
         text = " ".join(JSON_MESSAGE.findall(text))
     return " ".join(WORD.findall(text))
@@ -225,27 +265,44 @@ def _severity(message: str, pattern: str) -> int:
 def _with_count(new: NewLine) -> str:
     message = TIMESTAMP.sub("", readable(new.line.message).partition("\n")[0], count=1)
     message = without_middle(" ".join(message.split()), MAX_LINE_CHARS)
-    text = f"{new.line.at_s:9.4f}  {', '.join(dict.fromkeys(new.nodes))}: {message}"
-    if len(new.nodes) > 1:
-        text += f" ({len(new.nodes)} like this)"
+    text = f"{new.line.at_s:9.4f}  {', '.join(new.nodes)}: {message}"
+    if new.nodes.total() > 1:
+        text += f" ({new.nodes.total()} like this)"
     return f"{text} (also after an earlier fault)" if new.is_repeat else text
 
 
-def _lines_of_process(log: Iterable[LogLine], node: str, crashed_s: float, evidence: Evidence) -> list[LogLine]:
-    """Return the lines of the node's process that crashed at this time, including those that arrived late."""
+def _lines_of_process(log: Iterable[LogLine], node: str, crashed_s: float, evidence: Evidence) -> Iterator[LogLine]:
+    """Yield the lines of the node's process that crashed at this time, including those that arrived late."""
     starts_s = [start.at_s for start in evidence.records(Started) if start.node == node]
     since_s = max((at_s for at_s in starts_s if at_s <= crashed_s), default=0.0)
     next_start_s = min((at_s for at_s in starts_s if at_s > crashed_s), default=math.inf)
     until_s = min(next_start_s, crashed_s + LATE_LINES_S)
-    return [line for line in log if line.node == node and since_s <= line.at_s < until_s]
+    return (line for line in log if line.node == node and since_s <= line.at_s < until_s)
 
 
-def read_log(run: StoredRun) -> Iterator[LogLine]:
-    """Yield a stored run's log lines for a report, without the secrets that the bench was given."""
-    secrets = run.secrets()
-    has_secrets = any(secrets)
-    for _, line in headed_lines(run):
-        yield line._replace(message=secrets.hide(line.message)) if has_secrets else line
+def read_log(run: StoredRun) -> Iterable[LogLine]:
+    """Return a stored run's log lines for a report, without the secrets that the bench was given.
+
+    The result can be iterated repeatedly. A large log is read from its file each time.
+    """
+    log = _StoredLog(run)
+    return list(log) if run.log_bytes <= MAX_LOADED_BYTES else log
+
+
+class _StoredLog:
+    def __init__(self, run: StoredRun) -> None:
+        self._run = run
+        self._secrets = run.secrets()
+
+    def __iter__(self) -> Iterator[LogLine]:
+        lines = map(itemgetter(1), headed_lines(self._run))
+        return self._without_secrets(lines) if any(self._secrets) else lines
+
+    def _without_secrets(self, lines: Iterator[LogLine]) -> Iterator[LogLine]:
+        while batch := list(islice(lines, BATCH_LINES)):
+            if self._secrets.within("\n".join(line.message for line in batch).encode()):
+                batch = [line._replace(message=self._secrets.hide(line.message)) for line in batch]
+            yield from batch
 
 
 def headed_lines(run: StoredRun) -> Iterator[tuple[str, LogLine]]:
@@ -255,10 +312,14 @@ def headed_lines(run: StoredRun) -> Iterator[tuple[str, LogLine]]:
     """
     head = ""
     line = LogLine("", 0, "")
+    is_output = False
     for text in run.log_lines():
-        if found := SIMULATED_LINE.match(text) or LIVE_LINE.match(text):
+        if is_output and text.startswith(head):  # Lines that the bench has read together.
+            line = LogLine(line.node, line.at_s, text[len(head) :])
+        elif found := SIMULATED_LINE.match(text) or LIVE_LINE.match(text):
             line = LogLine(found["node"], float(found["at_s"]), found["text"])
             head = text[: found.start("text")]
+            is_output = head.endswith("log: ")
         else:
             line = line._replace(message=text)
             if head.endswith(f"{line.at_s:.4f} "):  # The last message began with its own level.
@@ -271,13 +332,13 @@ def _format(line: LogLine) -> str:
     return f"{line.at_s:9.4f}  {line.message[:MAX_LINE_CHARS]}"
 
 
-def _around_panic(lines: list[LogLine], count: int) -> list[tuple[LogLine, str]]:
-    """Return up to `count` rows: the panic near the end of `lines` with its stack, or else the last lines."""
-    panic = _position_of_panic(lines)
-    if panic is None:
-        return _rows(_without_library_frames(lines[-LINES:]))[-count:]
+def _around_panic(lines: Iterator[LogLine], last: list[LogLine], count: int) -> list[tuple[LogLine, str]]:
+    """Return up to `count` rows: the panic near the end of `lines` with its stack, or else some of the `last` lines."""
     before = LINES_BEFORE_PANIC if count >= STACK_LINES else 0
-    return _rows(_without_rust_runtime(lines[max(0, panic - before) :]))[:count]
+    shown = _from_panic(lines, last[-1].at_s - PANIC_WINDOW_S, before) or _from_exception(last, before)
+    if shown is None:
+        return list(_rows(_without_library_frames(last[-LINES:])))[-count:]
+    return list(islice(_rows(_without_rust_runtime(shown)), count))
 
 
 def _without_rust_runtime(lines: Iterable[LogLine]) -> Iterator[LogLine]:
@@ -307,19 +368,29 @@ def _without_library_frames(lines: Iterable[LogLine]) -> Iterator[LogLine]:
             yield line
 
 
-def _position_of_panic(lines: list[LogLine]) -> int | None:
-    for position, line in enumerate(lines):
-        if line.at_s > lines[-1].at_s - PANIC_WINDOW_S:
-            match = LogPatterns().search(line.message)
-            if match and match.is_panic:
-                return position
-    # The JVM and Node.js print an exception and then its stack, whose end is only the runtime's.
-    for position in reversed(range(max(0, len(lines) - STACK_LINES), len(lines) - 1)):
-        if CAUSE.match(lines[position].message) and FRAME.match(lines[position + 1].message):
-            return position
+def _from_panic(lines: Iterator[LogLine], since_s: float, before: int) -> Iterable[LogLine] | None:
+    """Return the lines from `before` lines ahead of the first panic after `since_s`, or None if there is no panic."""
+    patterns = LogPatterns()
+    earlier: deque[LogLine] = deque(maxlen=before)
+    for line in lines:
+        match = patterns.search(line.message) if line.at_s > since_s else None
+        if match and match.is_panic:
+            return chain(earlier, [line], lines)
+        earlier.append(line)
     return None
 
 
-def _rows(lines: Iterable[LogLine]) -> list[tuple[LogLine, str]]:
-    """Return each line with its readable text. A line of JSON with a stack trace has several rows."""
-    return [(line, row) for line in lines for row in readable(line.message).expandtabs(4).splitlines()]
+def _from_exception(lines: list[LogLine], before: int) -> Iterable[LogLine] | None:
+    """Return the lines from `before` lines ahead of the last exception with a stack, or None if there is none.
+
+    The JVM and Node.js print an exception and then its stack, whose end is only the runtime's.
+    """
+    for position in reversed(range(max(0, len(lines) - STACK_LINES), len(lines) - 1)):
+        if CAUSE.match(lines[position].message) and FRAME.match(lines[position + 1].message):
+            return lines[max(0, position - before) :]
+    return None
+
+
+def _rows(lines: Iterable[LogLine]) -> Iterator[tuple[LogLine, str]]:
+    """Yield each line with its readable text. A line of JSON with a stack trace has several rows."""
+    return ((line, row) for line in lines for row in readable(line.message).expandtabs(4).splitlines())

@@ -1,7 +1,10 @@
 """The log in the HTML report: a lane for each node's lines, and the rows that static/page.js lists. Pure."""
 
+import heapq
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from functools import lru_cache, partial
+from itertools import count
 from typing import NamedTuple
 
 from bench.checkers.logs import readable
@@ -11,7 +14,7 @@ from bench.core.text.phrases import without_middle, xml_safe
 from bench.core.timeline import Status
 from bench.report.fault_bars import effective_periods
 from bench.report.link_matrix import link_label
-from bench.report.shapes import Chart, Column, Group, Lane, closest
+from bench.report.shapes import Chart, Column, Group, Lane, distance_s
 from faults.kinds.links import LinkFault
 from faults.links import UP
 from faults.phrases import counted
@@ -46,30 +49,30 @@ class LogPanel(NamedTuple):
     omissions: list[str]
 
 
-def log_lanes(log: Sequence[LogLine], sources: Sequence[str], to_s: float) -> Iterator[Lane]:
+def log_lanes(log: Iterable[LogLine], sources: Sequence[str], to_s: float) -> Iterator[Lane]:
     """Yield a chart lane for each node or application in `sources` that logged: a histogram of lines over time."""
     width_s = to_s / BUCKETS_PER_LANE
     counts = Counter((line.node, int(line.at_s / width_s)) for line in log if 0 <= line.at_s < to_s)
     for source in sources:
         columns = []
         for bucket in sorted(bucket for node, bucket in counts if node == source):
-            count = counts[source, bucket]
-            height = min(1.0, 0.3 + count / FULL_BUCKET)
-            text = f"{source} logged {counted(count, 'line')}; click to read"
+            lines = counts[source, bucket]
+            height = min(1.0, 0.3 + lines / FULL_BUCKET)
+            text = f"{source} logged {counted(lines, 'line')}; click to read"
             columns.append(Column(bucket * width_s, (bucket + 1) * width_s, 0, height, text))
         if columns:
             yield Lane(group=Group.LOGS, name=source, columns=tuple(columns))
 
 
-def log_panel(log: Sequence[LogLine], evidence: Evidence, chart: Chart, instants: Sequence[float]) -> LogPanel:
+def log_panel(log: Iterable[LogLine], evidence: Evidence, chart: Chart, instants: Sequence[float]) -> LogPanel:
     """Build the HTML report's log panel: log lines, faults and node states in time order.
 
     A long log is cut to the lines closest to `instants`, the times of violations and of their likely causes.
     """
     omissions = []
-    kept = _closest_lines(log, sorted(instants) or [chart.to_s])
-    if len(kept) < len(log):
-        share = f"{len(kept):,} of {len(log):,} lines"
+    kept, total = _closest_lines(log, sorted(instants) or [chart.to_s])
+    if len(kept) < total:
+        share = f"{len(kept):,} of {total:,} lines"
         omissions.append(f"This page has {share}, those closest to {'a violation' if instants else 'the end'}.")
     if long_lines := sum(len(line.message) > MAX_LINE_CHARS for line in kept):
         omissions.append(f"{counted(long_lines, 'long line')} had to be shortened.")
@@ -87,16 +90,22 @@ def log_panel(log: Sequence[LogLine], evidence: Evidence, chart: Chart, instants
     return LogPanel(rows, list(sources), omissions)
 
 
-def _closest_lines(log: Sequence[LogLine], instants: Sequence[float]) -> list[LogLine]:
-    """Return the lines nearest in time to the sorted `instants`, in log order, up to `MAX_LINES` and `MAX_CHARS`."""
+def _closest_lines(log: Iterable[LogLine], instants: Sequence[float]) -> tuple[list[LogLine], int]:
+    """Return the lines nearest in time to the sorted `instants`, in log order, and the number of all lines.
+
+    The limits are `MAX_LINES` and `MAX_CHARS`.
+    """
+    distance = lru_cache(maxsize=1)(partial(distance_s, instants=instants))  # Consecutive lines share their time.
+    positions = count()
+    ranked = ((distance(line.at_s), next(positions), line) for line in log)
     kept = []
     chars = 0
-    for index in closest([line.at_s for line in log], instants, MAX_LINES):
-        chars += min(len(log[index].message), MAX_LINE_CHARS)
+    for _, position, line in heapq.nsmallest(MAX_LINES, ranked):
+        chars += min(len(line.message), MAX_LINE_CHARS)
         if chars > MAX_CHARS:
             break
-        kept.append(index)
-    return [log[index] for index in sorted(kept)]
+        kept.append((position, line))
+    return [line for _, line in sorted(kept)], next(positions)
 
 
 def _parts(message: str) -> list[str]:

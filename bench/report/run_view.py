@@ -1,7 +1,7 @@
 """The data behind a run's report."""
 
 import math
-from collections.abc import Sequence
+from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import cached_property
 
@@ -24,7 +24,8 @@ class RunView:
     results: tuple[CheckResult, ...]
     """Empty if the run did not finish."""
     case: Case | None
-    log: Sequence[LogLine]
+    log: Iterable[LogLine]
+    """Can be iterated repeatedly."""
 
     @property
     def has_steps(self) -> bool:
@@ -70,4 +71,4 @@ def view_of(run: StoredRun) -> RunView:
     evidence = run.evidence()
     stored = run.results()
     results = stored.all if stored is not None else ()
-    return RunView(run, evidence, results, run.case(), list(read_log(run)))
+    return RunView(run, evidence, results, run.case(), read_log(run))

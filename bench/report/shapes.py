@@ -118,10 +118,11 @@ class Chart(msgspec.Struct, frozen=True, kw_only=True):
 
 def closest(times: Sequence[float], instants: Sequence[float], limit: int) -> list[int]:
     """Return the indexes of up to `limit` times that are closest to any of the sorted `instants`, the closest first."""
+    return heapq.nsmallest(limit, range(len(times)), key=lambda index: distance_s(times[index], instants))
 
-    def distance(index: int) -> float:
-        after = bisect.bisect(instants, times[index])
-        neighbours_s = instants[max(0, after - 1) : after + 1]
-        return min((abs(times[index] - near_s) for near_s in neighbours_s), default=0.0)
 
-    return heapq.nsmallest(limit, range(len(times)), key=distance)
+def distance_s(at_s: float, instants: Sequence[float]) -> float:
+    """Return the time between `at_s` and the closest of the sorted `instants`, or 0 if there are none."""
+    after = bisect.bisect(instants, at_s)
+    neighbours_s = instants[max(0, after - 1) : after + 1]
+    return min((abs(at_s - near_s) for near_s in neighbours_s), default=0.0)

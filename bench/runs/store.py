@@ -205,7 +205,9 @@ class Recording:
         while self._final_sizes:
             file, size = self._final_sizes.popitem()
             if file == self.log and file.stat().st_size > size:
-                (self.folder / KEPT_LOG).write_bytes(file.read_bytes()[size:])
+                with file.open("rb") as log, (self.folder / KEPT_LOG).open("wb") as kept:
+                    log.seek(size)
+                    shutil.copyfileobj(log, kept)
             os.truncate(file, size)
 
     @property
@@ -422,12 +424,17 @@ class StoredRun:
         decode = msgspec.json.Decoder(HistoryRecord).decode
         return self._parse_lines(HISTORY, lambda lines: list(map(decode, lines)))
 
+    @property
+    def log_bytes(self) -> int:
+        file = self.folder / LOG
+        return file.stat().st_size if file.is_file() else 0
+
     def log_lines(self) -> Iterator[str]:
         file = self.folder / LOG
         # A link in a run from elsewhere would copy any file into the report.
         if file.is_file() and not file.is_symlink():
             with file.open(errors="replace") as log:
-                yield from (line.rstrip() for line in log)
+                yield from map(str.rstrip, log)
 
     def _parse_lines(self, name: str, parse: Callable[[list[bytes]], T]) -> T:
         def verify_and_parse(content: bytes) -> T:

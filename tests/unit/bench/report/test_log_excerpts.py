@@ -1,13 +1,19 @@
 """The lines of a log that a result shows."""
 
+import tracemalloc
+from pathlib import Path
+
 import pytest
 
 from bench.core.case import PlannedRound
 from bench.core.evidence import Evidence, LogLine
 from bench.core.timeline import Ready, Record, RecoveryFinished, RoundEnded, ScenarioEnded, Started
 from bench.core.verdict import CheckResult, Verdict
-from bench.report.log_excerpts import node_excerpt
+from bench.report import log_excerpts
+from bench.report.log_excerpts import node_excerpt, read_log
+from bench.runs.store import LOG, SECRETS
 from faults.kinds import FailedFsync, Pause
+from tests import recorded_runs
 from tests.unit.bench.records import NODES, active, in_order
 
 OUTAGE = CheckResult("check", Verdict.OUTAGE, "", 50, nodes=("n1",), since_s=40)
@@ -95,3 +101,22 @@ def test_the_excerpt_of_a_shared_cluster_begins_at_the_fault_of_the_failed_test(
 def test_tls_noise_and_the_errors_of_a_successful_start_do_not_hide_a_warning() -> None:
     noise = [LogLine("n1", 10.1, "ERROR running as root"), LogLine("n1", 41, "TLS handshake error: EOF")]
     assert shown([*noise, LogLine("n3", 42, "WARN log gap")], Ready(12, 12), most=1) == ["n3: WARN log gap"]
+
+
+@pytest.mark.parametrize("result", [OUTAGE, CheckResult("check", Verdict.CRASH, "", 50, nodes=("n1",))])
+def test_a_large_log_is_quoted_without_being_held_in_memory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, result: CheckResult
+) -> None:
+    monkeypatch.setattr(log_excerpts, "MAX_LOADED_BYTES", 0)
+    run = recorded_runs.crash(tmp_path)
+    messages = [*(f"appended entry {index}" for index in range(40_000)), "panic: wrong password hunter2hunter2"]
+    (run.folder / LOG).write_text("".join(f"n1     49.0000 INFO    log: {message}\n" for message in messages))
+    (run.folder / SECRETS).write_text('["hunter2hunter2"]')
+    tracemalloc.start()
+    try:
+        excerpt = node_excerpt(read_log(run), evidence(), result)
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert LogLine("n1", 49, "panic: wrong password REDACTED") in excerpt.lines
+    assert peak_bytes < run.log_bytes
