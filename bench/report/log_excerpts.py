@@ -39,7 +39,7 @@ MAX_LINE_CHARS = 200
 MAX_LOADED_BYTES = 4 << 20
 """The size up to which a log is held in memory, where it takes three times as much."""
 BATCH_LINES = 1000
-DIGITS_TO_ZERO = bytes.maketrans(b"123456789", b"000000000")
+DIGITS_TO_ONE = bytes.maketrans(b"0123456789", b"1111111111")
 LIVE_LINE = re.compile(r"(?P<node>\S+) +(?P<at_s>\d+\.\d{4}) (?=[A-Z]+ )(?:INFO +log: ?)?(?P<text>.*)")
 SIMULATED_LINE = re.compile(r" *(?P<at_s>\d+\.\d{4})  (?P<node>\S+) +(?P<text>.*)")
 FRAME = re.compile(r"\s+at ")
@@ -178,7 +178,8 @@ class _Occurrences:
 def _by_pattern(log: Iterable[LogLine], fault_s: float) -> dict[str, _Occurrences]:
     by_pattern: dict[str, _Occurrences] = {}
     for line in log:
-        if STACK_FRAME.match(line.message) or not (pattern := _pattern(line.message)):
+        pattern = _cached_pattern(line.message)
+        if not pattern:
             continue
         seen = by_pattern.get(pattern) or by_pattern.setdefault(pattern, _Occurrences(line.at_s))
         if line.at_s < fault_s:
@@ -234,21 +235,26 @@ def _new_lines(log: Iterable[LogLine], evidence: Evidence, fault_s: float | None
 def _pattern(message: str) -> str:
     """Reduce a log message to its words, without numbers, IDs and paths, so that similar lines compare equal.
 
-    For a JSON line, only the level, message and error fields are used.
+    For a JSON line, only the level, message and error fields are used. A stack frame has the pattern "".
     """
-    text = message[:MAX_COMPARED_CHARS]
-    if "\x1b" in text or "\\" in text:
-        text = COLOUR.sub("", text)
-    # Most lines differ only in their digits, and so share an entry of the cache.
-    return _words(text.encode(errors="replace").translate(DIGITS_TO_ZERO))
-
-
-@lru_cache(maxsize=4096)
-def _words(message: bytes) -> str:
-    text = message.decode()
+    if STACK_FRAME.match(message):
+        return ""
+    text = COLOUR.sub("", message[:MAX_COMPARED_CHARS])
     if text.startswith("{") and ('msg"' in text or 'message"' in text):
         text = " ".join(JSON_MESSAGE.findall(text))
     return " ".join(WORD.findall(text))
+
+
+def _cached_pattern(message: str) -> str:
+    """Return the `_pattern`, which is computed once for messages that differ only in their digits."""
+    if "0x" in message or "\\" in message:  # In an address or an escaped colour, the digits matter.
+        return _pattern(message)
+    return _pattern_of_bytes(message.encode(errors="replace").translate(DIGITS_TO_ONE))
+
+
+@lru_cache(maxsize=4096)
+def _pattern_of_bytes(message: bytes) -> str:
+    return _pattern(message.decode())
 
 
 def _severity(message: str, pattern: str) -> int:

@@ -3,8 +3,8 @@
 import heapq
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
-from functools import lru_cache, partial
-from itertools import count
+from itertools import groupby, islice
+from operator import attrgetter
 from typing import NamedTuple
 
 from bench.checkers.logs import readable
@@ -95,17 +95,25 @@ def _closest_lines(log: Iterable[LogLine], instants: Sequence[float]) -> tuple[l
 
     The limits are `MAX_LINES` and `MAX_CHARS`.
     """
-    distance = lru_cache(maxsize=1)(partial(distance_s, instants=instants))  # Consecutive lines share their time.
-    positions = count()
-    ranked = ((distance(line.at_s), next(positions), line) for line in log)
+    nearest: list[tuple[float, int, list[LogLine]]] = []  # A heap of batches, with the farthest and latest on top.
+    held = 0
+    total = 0
+    for at_s, lines in groupby(log, attrgetter("at_s")):
+        batch = list(lines)
+        heapq.heappush(nearest, (-distance_s(at_s, instants), -total, batch))
+        held += len(batch)
+        total += len(batch)
+        while held - len(nearest[0][2]) >= MAX_LINES:
+            held -= len(heapq.heappop(nearest)[2])
+    ranked = (entry for _, start, batch in sorted(nearest, reverse=True) for entry in enumerate(batch, -start))
     kept = []
     chars = 0
-    for _, position, line in heapq.nsmallest(MAX_LINES, ranked):
+    for position, line in islice(ranked, MAX_LINES):
         chars += min(len(line.message), MAX_LINE_CHARS)
         if chars > MAX_CHARS:
             break
         kept.append((position, line))
-    return [line for _, line in sorted(kept)], next(positions)
+    return [line for _, line in sorted(kept)], total
 
 
 def _parts(message: str) -> list[str]:
