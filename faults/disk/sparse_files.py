@@ -3,6 +3,7 @@
 import contextlib
 import ctypes
 import os
+from itertools import groupby
 from pathlib import Path
 
 from faults.disk.chunk_file import CHUNK_BYTES
@@ -44,7 +45,11 @@ def _punch_file(file: int) -> None:
     fallocate.argtypes = (ctypes.c_int, ctypes.c_int, ctypes.c_int64, ctypes.c_int64)
     size = os.fstat(file).st_size
     spans = data_spans(file, size)  # Preallocated space that was never written is not among them, and is not read.
-    for offset in range(0, size, CHUNK_BYTES):
-        chunk = os.pread(file, spans.get(offset, 0), offset)
-        if ZEROS.startswith(chunk):
-            fallocate(file, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, offset, CHUNK_BYTES)
+
+    def is_zero(offset: int) -> bool:
+        return offset not in spans or ZEROS.startswith(os.pread(file, spans[offset], offset))
+
+    for are_zero, adjacent in groupby(range(0, size, CHUNK_BYTES), is_zero):
+        if are_zero:  # Each call is a transaction of the file system's journal.
+            offsets = list(adjacent)
+            fallocate(file, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, offsets[0], len(offsets) * CHUNK_BYTES)
