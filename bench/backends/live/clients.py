@@ -101,7 +101,8 @@ class LiveClientGroup(ClientGroup):
             else:
                 outage_since_s = min(outage_since_s, now_s)
                 pause_s = max(pause_s, self._rate.retry_s, _backoff_s(now_s - outage_since_s, latency_s))
-            self._stopping.wait(pause_s)
+            if not client.has_ended:  # Otherwise the pause would only delay `idle`.
+                self._stopping.wait(pause_s)
 
     def _send(self, client: ClientState, request: Request) -> bool:
         """Send the request, and return whether a node served it. If no node has the wanted role, switch nodes."""
