@@ -13,7 +13,10 @@ FIRST_PAUSE_S = 0.001
 """The first pause between polls. It doubles after each, so that short waits end promptly and long ones cost little."""
 MAX_PAUSE_S = 0.02
 SLOW_POLL_FACTOR = 4
-"""The minimum pause as a multiple of the poll's duration, so that slow polls do not starve the nodes of CPU."""
+"""The minimum pause as a multiple of the poll's duration, so that slow polls do not starve the nodes of CPU.
+
+The shorter of the last two polls counts. A single slow one has usually waited for progress, such as an election.
+"""
 MAX_SLOW_PAUSE_S = 0.1
 
 
@@ -34,6 +37,7 @@ def wait_until(
     polled_s = freezes.awake_s()
     deadline_s = polled_s + timeout_s - spent_s
     pause_s = FIRST_PAUSE_S
+    previous_poll_s = 0.0
     held_s = freezes.read().held_s
     while not (result := condition()):
         now = freezes.read()
@@ -43,7 +47,9 @@ def wait_until(
         if freezes.awake_s() > deadline_s:
             last_status = describe() if describe is not None else ""
             raise WaitTimeoutError(f"timed out after {timeout_s:g} s waiting until: {what}", last_status)
-        slow_pause_s = min(SLOW_POLL_FACTOR * (freezes.awake_s() - polled_s), MAX_SLOW_PAUSE_S)
+        poll_s = freezes.awake_s() - polled_s
+        slow_pause_s = min(SLOW_POLL_FACTOR * min(poll_s, previous_poll_s), MAX_SLOW_PAUSE_S)
+        previous_poll_s = poll_s
         time.sleep(max(pause_s, slow_pause_s))
         polled_s = freezes.awake_s()
         pause_s = min(2 * pause_s, MAX_PAUSE_S)
