@@ -59,6 +59,8 @@ class LiveNode(LiveProgram):
         self._disk_error_s = -math.inf
         self._is_first_start = True
         self._is_port_taken = False
+        self._killed: RunningNode | None = None
+        """The incarnation that `begin_kill` has found alive, until it is reaped."""
         self._footprint: Footprint | None = None
         self._old_footprint: Footprint | None = None
         """The previous version's footprint, kept until the node is ready with the new version."""
@@ -247,6 +249,16 @@ class LiveNode(LiveProgram):
         exited_s = self._note_exit()
         self._timeline.record(ShutDown(exited_s, self.name, code, printed, self._is_first_start, forced, since_s))
 
+    def begin_kill(self) -> None:
+        """Kill the node, if it is alive, without waiting for its exit. Call `kill_or_reap` afterwards."""
+        incarnation = self.incarnation
+        if incarnation is None or incarnation is self._killed:
+            return
+        self.observe_version()
+        if not self.has_exited:
+            self._killed = incarnation
+            incarnation.process.begin_kill()
+
     def kill_or_reap(self) -> Exited | None:
         """Kill the node, or record its exit if it is already dead.
 
@@ -255,13 +267,14 @@ class LiveNode(LiveProgram):
         incarnation = self.incarnation
         if incarnation is None:
             return None
-        self.observe_version()
-        has_exited = self.has_exited
+        self.begin_kill()
         incarnation.process.kill()
         incarnation.drain_log()
         self.incarnation = None
         code = incarnation.process.exit_code
-        if code == -signal.SIGKILL and not has_exited:
+        was_killed = incarnation is self._killed
+        self._killed = None
+        if code == -signal.SIGKILL and was_killed:
             self._timeline.record(Killed(self._timeline.clock(), self.name))
             return None
         exited_s = self._note_own_exit(incarnation)

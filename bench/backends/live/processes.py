@@ -188,8 +188,8 @@ class LiveProcesses(Processes):
             try:
                 for name in self._applications:
                     self.finish_application(name)
-                for name in self._nodes:
-                    self._kill_or_reap(name)
+                if self._incarnations(self._nodes):
+                    self._run_stop(self._kill_nodes)
             finally:
                 # An adapter that raises or hangs must not leave the other nodes running.
                 for incarnation in self._incarnations([*self._applications, *self._nodes]):
@@ -197,6 +197,12 @@ class LiveProcesses(Processes):
         for node in self._nodes.values():
             node.synced.close()
             sparse_files.punch_holes(node.plan.data)
+
+    def _kill_nodes(self) -> None:
+        for node in self._nodes.values():
+            node.begin_kill()
+        for node in self._nodes.values():
+            node.kill_or_reap()
 
     # Applications
 
