@@ -16,7 +16,7 @@ import click
 
 REPOSITORY = Path(__file__).resolve().parents[1]
 SYSTEMS = (str(REPOSITORY / "docs/tutorials/quorumdb/quorumdb.toml"), "konsul", "etcd")
-TESTS = 8
+TESTS = 5
 TEST = f"""
 import pytest
 
