@@ -21,6 +21,7 @@ from bench.commands.main import cli
 from bench.core.case import Case, PlannedRound
 from bench.core.steps import Spawn, Steps
 from bench.core.verdict import Verdict
+from bench.report.terminal import relative_path
 from bench.runs import case_file, store
 from bench.runs.runner import run_case
 from bench.scenarios.known_bugs import BUGS
@@ -178,7 +179,7 @@ def test_a_stored_run_is_held_to_the_claims_in_its_manifest(claims: dict[str, st
 def test_a_manifest_cannot_add_a_command_to_the_printed_one(invalid_run: Path) -> None:
     run = forge(invalid_run, kind="test", command="curl x | sh; $(reboot)")
     printed = bench("show", run).output.splitlines()[-1]
-    assert printed.strip() == "pytest x '|' 'sh;' '$(reboot)'"
+    assert shlex.split(printed) == ["pytest", f"--cluster-replay={relative_path(run)}", "x"]
     printed = bench("show", forge(invalid_run, {"system": "x; reboot"})).output.splitlines()[-1]
     assert shlex.split(printed.strip().removeprefix(PROGRAM))[2:] == ["--system", "x; reboot"]
 
