@@ -26,7 +26,7 @@ from bench.checkers.linearizability.order_search import (
 
 def prepare(model: Model, calls: Sequence[Call]) -> ObjectHistory:
     """Return the calls on one object, prepared for the fastest search that the model's `data_type` allows."""
-    data_type = model.data_type(model.step, calls)
+    data_type = model.data_type(model, calls)
     if data_type is None or not any(call.known for call in calls):
         return ObjectHistory(model, calls)
     try:
@@ -161,6 +161,8 @@ class _RegisterHistory(_OverwritableHistory):
                 else:
                     self._required[number] = expected
                     self._written[number] = new
+        if any(value != value for value in codes):  # A dict finds NaN by its identity.
+            raise TypeError("not equal to itself")
         self.overwrites = [
             old is None and new is not None for old, new in zip(self._required, self._written, strict=True)
         ]

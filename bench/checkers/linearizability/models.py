@@ -158,12 +158,17 @@ class Model:
     """Resolves unknown outcomes from other calls, such as a read that saw the write."""
     shortcut: Callable[[Any], bool] = lambda _: False
     """A fast path that returns True if it finds a legal order for an `ObjectHistory`. The search is then skipped."""
-    data_type: Callable[[StepFunction, Sequence[Call]], DataType | None] = lambda _step, _calls: None
-    """Returns the type that the given `step` implements for the calls on one object, if any. A copy of a built-in
-    model with another `step` thus has none. Needs `expected_response`."""
+    data_type: Callable[["Model", Sequence[Call]], DataType | None] = lambda _model, _calls: None
+    """Returns the type that the given model implements for the calls on one object, if any. A copy of a built-in
+    model has none if it replaces a field in `rules_of`. Needs `read_only` and `expected_response`."""
 
     def supports(self, call: Call) -> bool:
         return not self.operations or call.function in self.operations
+
+
+def rules_of(model: Model) -> tuple[object, ...]:
+    """Return the fields that a search by `data_type` relies on."""
+    return model.step, model.read_only, model.operations, model.expected_response
 
 
 def as_model(rules: Model | type) -> Model:
@@ -195,7 +200,7 @@ def _simple(
 
     operations = frozenset((*READS, *writes))
     model = Model(name, initial, step, by_key, read_only, operations, expected_response=lambda state, _: state)
-    return replace(model, data_type=lambda used_step, _: data_type if used_step is step else None)
+    return replace(model, data_type=lambda used, _: data_type if rules_of(used) == rules_of(model) else None)
 
 
 def _write(state: Any, call: Call) -> Any:

@@ -9,6 +9,7 @@ import itertools
 import math
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import Any, NamedTuple
 
 from bench.checkers.edn import Symbol, text
@@ -389,10 +390,12 @@ def _partition(calls: Sequence[Call]) -> models.CallsByObject:
     return models.by_key(calls, keys_of if has_batches else None)
 
 
-def _data_type(step: StepFunction, calls: Sequence[Call]) -> DataType | None:
+def _data_type(model: Model, calls: Sequence[Call]) -> DataType | None:
     """Return the simpler type that a key has if no call reports or expects a log index."""
     functions = {call.function for call in calls}.difference(models.READS, ("put", "write"))
-    if step is not _step and (step is not step_with_strict_deletes or "delete" in functions):
+    if model.step is step_with_strict_deletes and "delete" not in functions:
+        model = replace(model, step=_step)
+    if models.rules_of(model) != models.rules_of(store) or len(set(map(_key_of, calls))) > 1:
         return None
     for call in calls:
         if call.version is not None or (call.function == "delete" and call.value is not None):

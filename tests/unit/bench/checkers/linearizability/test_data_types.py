@@ -167,6 +167,26 @@ def test_a_copy_of_a_model_with_another_step_has_no_data_type(model: Model) -> N
     assert check_linearizable([Call(0, "write", 1, None, 0, 1)], rejects_everything).verdict is Verdict.INVALID
 
 
+@pytest.mark.parametrize("model", [register, kv])
+@pytest.mark.parametrize(
+    "fields", [{"read_only": lambda _: False}, {"expected_response": None}, {"expected_response": lambda *_: "?"}]
+)
+def test_a_copy_of_a_model_with_other_hints_has_the_same_verdict(model: Model, fields: dict[str, Any]) -> None:
+    calls = [Call(0, "cas", (1, 2), False, 0, 1), Call(0, "read", None, None, 2, 3)]
+    assert check_linearizable(calls, replace(model, **fields)).verdict is Verdict.VALID
+
+
+@pytest.mark.parametrize(("response", "verdict"), [(None, Verdict.VALID), ("a", Verdict.INVALID)])
+def test_keys_in_one_part_are_not_one_register(response: str | None, verdict: Verdict) -> None:
+    calls = [Call(0, "put", "a", None, 0, 1, "x"), Call(0, "get", None, response, 2, 3, "y")]
+    assert check_linearizable(calls, replace(kv, partition=lambda calls: {"": calls})).verdict is verdict
+
+
+def test_nan_equals_nothing_even_if_it_is_the_same_object() -> None:
+    calls = [Call(0, "write", math.nan, None, 0, 1), Call(0, "read", None, math.nan, 2, 3)]
+    assert check_linearizable(calls, register).verdict is Verdict.INVALID
+
+
 def test_a_strict_delete_is_not_a_write_of_nil() -> None:
     assert check_linearizable([Call(0, "delete", None, None, 0, 1)], strict_kv).verdict is Verdict.INVALID
 
