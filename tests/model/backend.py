@@ -143,7 +143,7 @@ class ModelBackend(Backend):
 
     def _on_exit(self, node: str, status: int, line: str) -> None:
         self.system.nodes[node].is_up = False
-        self._errors.scan(node, line)
+        self._errors.scan(node, [line])
         self.timeline.record(Exited(self.now_s, node, status, line))
 
     # Time

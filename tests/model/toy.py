@@ -122,7 +122,7 @@ class ToyBackend(ModelBackend):
         if modes & {"refuses", "wedged", "evicted"}:
             return REFUSED
         if request.function == "put" and "panics" in modes:
-            self._errors.scan(node, "panic: index out of range")
+            self._errors.scan(node, ["panic: index out of range"])
         if request.function == "put" and "segfaults" in modes:
             self._on_exit(node, -signal.SIGSEGV, "==1==ERROR: AddressSanitizer: heap-use-after-free")
             return Response(Outcome.UNKNOWN, "connection reset")

@@ -10,7 +10,8 @@ import pytest
 from click.testing import CliRunner, Result
 
 from bench.backends.live.waiting import wait_until
-from bench.commands import check, down
+from bench.commands import down
+from bench.commands.common import run_check
 from bench.commands.main import cli
 from bench.control import registry
 from bench.core.verdict import CheckResult, Verdict
@@ -92,7 +93,7 @@ def test_check_notes_two_leaders_and_keeps_its_verdict(
 
     rows = [{"node": "n1", "role": "Leader"}, {"node": "n3", "role": role}]
     statuses = {LONG_NAME: {"nodes": rows, "has_one_leader": True}}
-    monkeypatch.setattr(check, "send_command", lambda name, _command: statuses[name])
+    monkeypatch.setattr(run_check, "send_command", lambda name, _command: statuses[name])
     result = bench("check", str(clusters[LONG_NAME].folder))
     note = "note: n1 and n3 both report that they lead; to see whether data was lost, run `heal`"
     assert result.output.count(note) == expected_notes
