@@ -390,7 +390,7 @@ class Status(NodeRecord, frozen=True):
 
     since_s: float
     role: str
-    """As in `Cluster.role`, such as ``"Leader"``."""
+    """The role that the node reported, such as ``"Leader"``. `Cluster.role` returns the same values."""
     term: int | None
     """None if unknown."""
     applied_index: int = 0
@@ -708,7 +708,7 @@ class BenchFroze(Record, frozen=True):
     lasted_s: float
     """Its real length. The run's clock stands still while the machine is suspended."""
     held: tuple[str, ...] = ()
-    """What a debugger held meanwhile: nodes, applications or "the test"."""
+    """The nodes and applications that a debugger held meanwhile, and "the test" if it held that."""
 
     @property
     def phrase(self) -> str:

@@ -44,7 +44,7 @@ class Options(NamedTuple):
     diagnose: bool
     settings: Settings
     given: dict[str, str]
-    """Those of `GIVEN` that come from the command line or from a replayed run, and not from the project."""
+    """The options in `GIVEN` that come from the command line or a replayed run, and not from the project."""
     replay: "FailedTest | None"
 
 

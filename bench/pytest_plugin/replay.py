@@ -74,7 +74,7 @@ class Replay:
         self._reports: list[pytest.TestReport] | None = None
         """Pytest's reports of the current attempt, or None between attempts."""
         self._parts: list[Attempt] = []
-        """What each cluster has contributed to the current attempt."""
+        """The result of each cluster in the current attempt."""
         self._observed = set[pytest.Item]()
         """The tests that have used a cluster in the current attempt."""
         self._precondition = failed.violation.precondition

@@ -1,4 +1,4 @@
-"""The place at which a test has failed, which tells its assertions, waits and exceptions apart in a replay.
+"""The place where a test failed. A replay uses it to tell one failure from another.
 
 A check's violation has a failure signature of its own. All failures of the test itself share one, so a replay gives
 each the signature of its place.
