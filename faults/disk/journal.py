@@ -114,9 +114,10 @@ class Journal:
         change = PendingChange(undo=undo, removed=removal.removed)
         if change.removed and source.is_file():
             file = self._track(source)
-            if file.has_delayed_allocation():  # auto_da_alloc writes its data, which becomes durable with the rename.
+            info = os.fstat(file.descriptor)
+            if file.has_delayed_allocation(info):  # auto_da_alloc writes its data, which is durable with the rename.
                 written = copy.copy(file)
-                written.record_sync(os.fstat(file.descriptor))
+                written.record_sync(info)
                 written.copy(max_bytes)
                 change.resized = file
                 change.on_commit = partial(file.adopt_synced_content, written)
@@ -147,18 +148,17 @@ class Journal:
         min_size = end if grows else 0
         self._add(PendingChange(lambda: file.resize_copy(max(file.size, min_size)), resized=file))
 
-    def record_sync(self, file: TrackedFile, span: range, *, data_only: bool) -> None:
+    def record_sync(self, file: TrackedFile, info: os.stat_result, span: range, *, data_only: bool) -> None:
         """Commit the journal if ext4 would when the bytes `span` are synced. `data_only` means fdatasync or msync.
 
-        Call this before updating the file's saved content.
+        `info` is the file's stat result. Call this before updating the file's saved content.
         """
-        if self._sync_commits(file, span, data_only=data_only):
+        if self._sync_commits(file, info, span, data_only=data_only):
             self.commit()
         if span is WHOLE_FILE:  # Otherwise the kill of a power loss would count as the close of a log.
             self._rewritten.pop(file, None)
 
-    def _sync_commits(self, file: TrackedFile, span: range, *, data_only: bool) -> bool:
-        info = os.fstat(file.descriptor)
+    def _sync_commits(self, file: TrackedFile, info: os.stat_result, span: range, *, data_only: bool) -> bool:
         has_changed = info.st_ctime_ns >= self._committed_ns
         syncs_inode = not data_only or not file.size
         if (has_changed and syncs_inode) or self._is_resized(file):
@@ -166,7 +166,7 @@ class Journal:
         # Comparing a large file is slow, and matters only while changes wait.
         if info.st_size > SMALL_BYTES and not self.changes:
             return False
-        return file.has_new_blocks(span)
+        return file.has_new_blocks(info, span)
 
     def record_exit(self) -> None:
         """After the node's exit, discard truncations that were recorded but never ran."""

@@ -152,10 +152,11 @@ class SyncTracker:
                 file = self._files.get(inode_of(info))
                 if file is None or not file.had_name:
                     file = self._track(path)
-                self._journal.record_sync(file, span, data_only=data_only)
+                    info = os.fstat(file.descriptor)  # The path may lead to another file by now.
+                self._journal.record_sync(file, info, span, data_only=data_only)
                 if self.model == "posix":  # It has no journal that would keep the size from before an msync.
                     file.resize_copy(info.st_size)
-                self._write_back(file, span, is_budgeted=True)
+                self._write_back(file, span, info, is_budgeted=True)
 
     def record_failed_sync(self, path: Path, span: range = WHOLE_FILE) -> bool:
         """Discard the file's unsynced data in the byte range `span`, as after a failed fsync.
@@ -259,13 +260,23 @@ class SyncTracker:
             self._budget_s = math.inf
         freezes.poll(self.catch_up, CATCH_UP_S, CATCH_UP_POLL_S)
 
-    def _write_back(self, file: TrackedFile, span: range = WHOLE_FILE, *, is_budgeted: bool = False) -> None:
-        """Save the bytes `span` as durable. With `is_budgeted`, postpone a large copy if CPU time is short."""
+    def _write_back(
+        self,
+        file: TrackedFile,
+        span: range = WHOLE_FILE,
+        info: os.stat_result | None = None,
+        *,
+        is_budgeted: bool = False,
+    ) -> None:
+        """Save the bytes `span` as durable. With `is_budgeted`, postpone a large copy if CPU time is short.
+
+        A caller that has the file's stat result passes it, because each syscall costs a wait for the GIL.
+        """
         if file.copy_is_stale and span is not WHOLE_FILE:
             self.untracked["msync at a high rate"] = "some calls count as a sync of the whole file"
         if file.copy_is_stale or file.is_too_large:
             span = WHOLE_FILE
-        file.record_sync(os.fstat(file.descriptor), span)
+        file.record_sync(info or os.fstat(file.descriptor), span)
         self._stale_files.add(file)
         self._has_synced |= is_budgeted
         is_large = min(file.size, len(span)) > SMALL_BYTES

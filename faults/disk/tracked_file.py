@@ -25,6 +25,7 @@ WHOLE_FILE = range(1 << 62)
 SMALL_BYTES = 64 << 10
 """The size up to which copying a whole file costs less than looking for its holes."""
 ZEROS = bytes(CHUNK_BYTES)
+EMPTY_BLOCK = bytes(BLOCK_BYTES)
 CACHESTAT = 451
 """The syscall number of cachestat(2) on all architectures (Linux 6.5)."""
 
@@ -132,22 +133,31 @@ class TrackedFile:
         self._zeros_from = self.size
         self.resize_copy(size)
 
-    def has_delayed_allocation(self) -> bool:
-        """Return whether the file has new data that ext4 has not yet given disk blocks (delayed allocation)."""
-        needed_bytes = STAT_BLOCK_BYTES * os.fstat(self.descriptor).st_blocks
-        return needed_bytes > self.allocated_bytes or (not self.size and self.has_grown())
+    def has_delayed_allocation(self, info: os.stat_result) -> bool:
+        """Return whether the file has new data that ext4 has not yet given disk blocks, given its stat result."""
+        return STAT_BLOCK_BYTES * info.st_blocks > self.allocated_bytes or (not self.size and info.st_size > 0)
 
-    def has_new_blocks(self, span: range) -> bool:
+    def has_new_blocks(self, info: os.stat_result, span: range) -> bool:
         """Return whether a sync of the bytes `span` changes the size, or writes a block for the first time."""
-        has_new_size = os.fstat(self.descriptor).st_size != self.size
-        if has_new_size and (span.stop > self.size or self.size % BLOCK_BYTES):
+        if info.st_size != self.size and (span.stop > self.size or self.size % BLOCK_BYTES):
             return True
-        if not (self.may_be_preallocated or self.has_delayed_allocation()):
+        if not (self.may_be_preallocated or self.has_delayed_allocation(info)):
             return False
         if self.copy_is_stale or self.is_too_large:
             return True
-        blocks = {offset - offset % BLOCK_BYTES for offset in self._changed_sectors() if offset in span}
-        return any(ZEROS.startswith(self._read_synced(block, BLOCK_BYTES)) for block in blocks)
+        lengths = data_spans(self.descriptor, info.st_size)
+        return any(self._fills_empty_block(base, length, span) for base, length in lengths.items())
+
+    def _fills_empty_block(self, base: int, length: int, span: range) -> bool:
+        """Return whether the chunk at file offset `base` has data in a block of `span` that was synced as zeros."""
+        old = self._read_synced(base, round_up(length, BLOCK_BYTES))
+        starts = range(0, length, BLOCK_BYTES)
+        empty = [start for start in starts if old.startswith(EMPTY_BLOCK, start) and base + start in span]
+        if not empty:
+            return False
+        first = empty[0]
+        new = os.pread(self.descriptor, length - first, base + first).ljust(len(old) - first, b"\0")
+        return not all(new.startswith(EMPTY_BLOCK, start - first) for start in empty)
 
     def is_opened_by(self, descriptor: Path) -> bool:
         """Return whether `descriptor`, an entry of /proc/PID/fd, has this file open for writing."""
