@@ -18,8 +18,11 @@ from faults.unpatched import time
 
 POLL_S = 1.0
 """The interval at which a live run calls `check_if_due` in the background."""
-CPU_SHARE = 0.05
-"""The fraction of a core spent on checks, unless that would leave more than `LONG_PAUSE_S` between two of them."""
+CPU_SHARE = 0.02
+"""The fraction of a core spent on checks, unless that would leave more than `LONG_PAUSE_S` between two of them.
+
+Each check reads the whole history of the keys in use, so a longer pause saves CPU time and misses no operation.
+"""
 LONG_PAUSE_S = 5.0
 MAX_CPU_SHARE = 0.15
 LONG_SIMULATION_S = 60.0
