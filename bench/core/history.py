@@ -105,9 +105,12 @@ class History:
 
     def completed_since(self, at_s: float) -> list[Operation]:
         """Return the operations completed since `at_s` in completion order, without merging retries."""
+        return list(self.newest_since(at_s))[::-1]
+
+    def newest_since(self, at_s: float) -> Iterator[Operation]:
+        """Yield the operations of `completed_since` lazily, the newest first."""
         finished = self._finished.copy()  # Another thread may call `discard_before`.
-        newest = itertools.takewhile(lambda operation: operation.completed_s >= at_s, reversed(finished))
-        return list(newest)[::-1]
+        return itertools.takewhile(lambda operation: operation.completed_s >= at_s, reversed(finished))
 
     def discard_before(self, at_s: float) -> None:
         """Drop from memory the operations completed before `at_s`, except admin requests and the latest write."""

@@ -4,6 +4,7 @@ import threading
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
+from itertools import chain
 
 from bench.backends.live.node import LiveNode
 from bench.backends.live.processes import LiveProcesses
@@ -11,6 +12,7 @@ from bench.backends.live.state import LiveState
 from bench.checkers.liveness import healthy_majority_is_available
 from bench.checkers.service import ACCESSES
 from bench.cluster.backend.protocol import Stacks
+from bench.core.operations import Access
 from bench.core.timeline import DumpReason, StacksDumped, select
 from bench.core.verdict import Verdict
 from bench.systems.stacks.python import has_event_loop
@@ -108,9 +110,10 @@ class LiveStacks(Stacks):
         state = self._state
         since_s = state.now_s - state.plan.settings.deadline_s + POLL_S
         waiting = [op for op in state.history.in_flight() if op.invoked_s < since_s]
-        recent = [*state.history.completed_since(since_s), *waiting]
-        for access in ACCESSES:
-            were_served = [op.is_final for op in recent if op.request.access is access]
-            if were_served and not any(were_served):
-                return True
-        return False
+        failing = set[Access]()
+        served = set[Access]()
+        for operation in chain(state.history.newest_since(since_s), waiting):
+            (served if operation.is_final else failing).add(operation.request.access)
+            if served.issuperset(ACCESSES):
+                break
+        return not (failing - served).isdisjoint(ACCESSES)

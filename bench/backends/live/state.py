@@ -2,6 +2,7 @@
 
 from collections.abc import Collection
 from dataclasses import replace
+from functools import cache
 from pathlib import Path
 from typing import Protocol
 
@@ -50,7 +51,7 @@ class LiveState(ClusterState):
             plan,
             recording,
             lambda: time.monotonic() - recording.zero_s,
-            lambda need: why_unsupported_here(need, self.spec) or definition.why_unsupported(need),
+            cache(lambda need: why_unsupported_here(need, self.spec) or definition.why_unsupported(need)),
             guarantees=definition.guarantees,
             expected=definition.expected,
             without_clients=definition.without_clients,

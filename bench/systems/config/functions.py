@@ -161,6 +161,8 @@ class FunctionConnection:
         self._fields = fields
         self._timeout_s = timeout_s
         self._connected: Future[Any] | None = None
+        self._connection: Any = None
+        """The result of `_connected`, which takes a lock to read."""
 
     def call(self, request: Request) -> Response:
         """Send the request with its client function, such as `put`. Returns failures; raises UserError for a bug."""
@@ -182,14 +184,15 @@ class FunctionConnection:
 
     def invoke(self, function: str, *arguments: object) -> Any:
         """Return `function(connection, *arguments)`. Raises CallError if it fails or times out, UserError for a bug."""
-        connection = self.open()
+        connection = self.open() if self._connection is None else self._connection
         call = self._start(function, connection, *arguments)
         return self._result(function, call, Outcome.UNKNOWN)
 
     def open(self) -> Any:
         """Return the connection from the user's `connect`, opened on demand. Raises CallError (UserError for a bug)."""
         self._connected = self._connected or self._start("connect", *self._address, self._timeout_s)
-        return self._result("connect", self._connected, Outcome.FAILED)
+        self._connection = self._result("connect", self._connected, Outcome.FAILED)
+        return self._connection
 
     def _start(self, name: str, *arguments: object) -> Future[Any]:
         function = self._client.functions[name]
@@ -220,6 +223,7 @@ class FunctionConnection:
 
     def close(self) -> None:
         """Close the library's connection in a thread, because closing a broken connection often hangs or fails."""
+        self._connection = None
         connected, self._connected = self._connected, None
         if connected is not None:
             in_thread(lambda: self._close(connected.result()))

@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Iterable
+from functools import cache
 from inspect import get_annotations
 from typing import Annotated, Any, Literal, Self, TypeVar
 
@@ -66,12 +67,12 @@ class _Table(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     @property
     def paths(self) -> dict[str, str]:
         """The JSON paths that this table sets for extracting values from a response, by config key."""
-        paths = {}
-        for kind in type(self).__mro__:
-            for key, hint in get_annotations(kind).items():
-                if hint == "JsonPath" and getattr(self, key):
-                    paths[key] = getattr(self, key)
-        return paths
+        return {key: path for key in _path_keys(type(self)) if (path := getattr(self, key))}
+
+
+@cache
+def _path_keys(table: type) -> list[str]:
+    return [key for kind in table.__mro__ for key, hint in get_annotations(kind).items() if hint == "JsonPath"]
 
 
 class RequestSpec(_Table, frozen=True, kw_only=True):
