@@ -61,7 +61,7 @@ def search(folder: Path, system: str, first_seed: int, limit: str) -> Figures:
                 with contextlib.suppress(psutil.Error):
                     if process is root or is_of_bench(process):
                         bench_s[process] = sum(process.cpu_times()[:2])
-                    else:
+                    elif process.cmdline():  # An exiting process has none.
                         bench_s.pop(process, None)  # A node is a fork of the bench until it has started.
             with contextlib.suppress(psutil.TimeoutExpired):
                 root.wait(SAMPLE_S)
