@@ -11,10 +11,13 @@ from faults.host import host
 MAX_PER_CORE = 4
 """The limit of clusters per core. A search begins with one, and adds more, as clusters mostly wait for timeouts."""
 WINDOW_S = 5.0
-IDLE = 0.7
+IDLE = 0.75
 """The CPU utilization below which a cluster is added."""
 BUSY = 0.93
 """The CPU utilization above which a search drops a cluster, if it runs more than one per core."""
+MEMORY_S = 60.0
+LOADED_MEMORY_S = 15.0
+"""The time over which the load is averaged, in general and while every cluster runs rounds. A start is mostly idle."""
 OVERLOADED = 1.4
 """The `busy_share` above which any cluster but the last is dropped. That is a load average of 3.5 per core."""
 MAX_LOAD_PER_CORE = 2.5
@@ -44,6 +47,7 @@ class ClusterCount:
 
     It takes the number running, and returns at most `most`. Above one per core, the count drops as each case ends.
     While the cores have room, each of the cases in `idle` gets another beside it, up to one more per core.
+    `loaded` has the cases that run rounds.
     """
 
     def __init__(
@@ -52,16 +56,18 @@ class ClusterCount:
         measure: Callable[[], float] | None = None,
         clock: Callable[[], float] = time.monotonic,
         idle: Sized = (),
+        loaded: Sized = (),
     ) -> None:
         self._most = most
         self._measure = measure or partial(busy_share, host.CpuMeter())
         self._clock = clock
         self._idle = idle
+        self._loaded = loaded
         self._one_per_core = max(1, most // MAX_PER_CORE)
         self._count = self._one_per_core
         self._measured_s = clock()
         self._busy = IDLE
-        self._last_minute = BUSY  # The first clusters are idle while they start, and busy afterwards.
+        self._average = BUSY  # The first clusters are idle while they start, and busy afterwards.
         self._measure()  # Starts the first window.
 
     def __call__(self, running: int) -> int:
@@ -81,11 +87,13 @@ class ClusterCount:
         self._busy = (self._busy + self._measure()) / 2
         self._measured_s = self._clock()
         # A cluster is idle while its round waits for a timeout, so a short lull leaves no room for another.
-        self._last_minute += (self._busy - self._last_minute) * WINDOW_S / 60
-        has_room = self._count < self._usual or self._last_minute < IDLE
+        memory_s = LOADED_MEMORY_S if len(self._loaded) >= running > 0 else MEMORY_S
+        self._average += (self._busy - self._average) * WINDOW_S / memory_s
+        has_room = self._count < self._usual or self._average < IDLE
         if self._busy > (BUSY if running > self._one_per_core else OVERLOADED):
             self._count = max(1, running - 1)  # A dropped cluster runs on until its case ends, and counts until then.
         elif self._busy < IDLE and has_room:
+            self._average = min(BUSY, self._average * (self._count + 1) / self._count)
             self._count = min(self._count + 1, self._most)
         else:
             return

@@ -113,10 +113,12 @@ class CaseRunner:
         # Each cluster needs a process of its own, because a time limit can only interrupt a main thread.
         jobs = self.jobs or most_clusters()
         idle = set[int]()
+        loaded = set[int]()
         awaits_deadlines = self.wanted is not None and self.wanted.verdict == Verdict.OUTAGE
-        capacity = (lambda _: jobs) if self.jobs else ClusterCount(jobs, idle=range(jobs) if awaits_deadlines else idle)
+        count = ClusterCount(jobs, idle=range(jobs) if awaits_deadlines else idle, loaded=loaded)
+        capacity = (lambda _: jobs) if self.jobs else count
         with shared_events() as events, processes(jobs, _start_worker, capacity) as pool:
-            yield replace(pool, events=events, idle=idle)
+            yield replace(pool, events=events, idle=idle, loaded=loaded)
 
     def run_all(
         self,

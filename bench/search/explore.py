@@ -161,6 +161,7 @@ class Search:
         workers.events.extend(self._penalties(result))
 
     def _read_events(self, workers: WorkerPool, running: Collection[int]) -> None:
+        rounds = {spec.name for spec in self.space.rounds}
         for event in self.activities.read(workers.events, running):
             if event.verdict and not event.is_known:
                 self._attempts[event.seed, event.attempt].events.append(event)
@@ -173,7 +174,10 @@ class Search:
                 workers.idle.add(event.seed)
             else:
                 workers.idle.discard(event.seed)
+            if event.activity in rounds:
+                workers.loaded.add(event.seed)
         workers.idle.intersection_update(running)
+        workers.loaded.intersection_update(running)
 
     def _penalties(self, result: CaseResult) -> list[CaseEvent]:
         """Return events that charge extra time to the round families that found a bug, so that others run first.

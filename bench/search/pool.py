@@ -48,6 +48,8 @@ class WorkerPool:
     """The topic under which Dask's workers publish `events`, or None for local workers."""
     idle: set[int] = field(default_factory=set)
     """The seeds of the running cases that only wait. The search updates the set, and `capacity` may read it."""
+    loaded: set[int] = field(default_factory=set)
+    """The seeds of the running cases that have begun their rounds, as for `idle`."""
     submitted: list[Future[Any]] = field(default_factory=list)
     """The tasks of `map`, including those whose results it did not get to yield."""
 

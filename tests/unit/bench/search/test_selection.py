@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Sized
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -289,6 +289,16 @@ def test_the_successors_of_idle_cases_do_not_all_begin_at_once() -> None:
         now_s += WINDOW_S
         count = capacity(count)
     assert capacity(0) == 2
+
+
+@pytest.mark.parametrize(("loaded", "expected"), [((0, 1), 3), ((0,), 2)])
+def test_a_cluster_is_added_within_seconds_only_if_all_others_run_rounds(loaded: Sized, expected: int) -> None:
+    now_s = 0.0
+    capacity = ClusterCount(8, lambda: 0.5, lambda: now_s, loaded=loaded)
+    for _ in range(3):
+        now_s += WINDOW_S
+        count = capacity(2)
+    assert count == expected
 
 
 def test_a_short_lull_on_a_busy_machine_adds_no_cluster() -> None:
