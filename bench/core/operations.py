@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import reprlib
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from enum import StrEnum
 from typing import Any, ClassVar, NamedTuple, Self
 
@@ -89,6 +89,10 @@ class Request(
     def objects(self) -> tuple[str, ...]:
         """The names of the keys or other objects that the request touches, used to find related operations."""
         return ()
+
+    def starting_with(self, _objects: Sequence[str], /) -> Self:
+        """Return the request with these objects before its others, for a description that omits some."""
+        return self
 
     def describe(self) -> str:
         """Return the request as a short phrase."""

@@ -44,14 +44,16 @@ class ClientLanes:
         references = violation.operations[-MAX_CITED:] if violation else ()
         notes = {_key(cited): cited.note for cited in references}
         is_contradiction = violation is not None and violation.verdict is Verdict.INVALID
+        self._objects = violation.objects if violation else ()
         self._wrong = _key(references[-1]) if references and is_contradiction else None
         operations = [op for op in evidence.history if op.invoked_s <= to_s and op.completed_s > from_s]
         self.cited = [(op, notes[_key(op)]) for op in operations if _key(op) in notes] if notes else []
         """The operations that the violation cites, each with a note on its legal results."""
         rest = [op for op in operations if _key(op) not in notes] if notes else operations
         has_rounds = any(evidence.records(RoundEnded))
+        has_proof = bool(notes) and violation is not None and violation.verdict is not Verdict.FAILED
         # On the live page, a lane for each request would push the nodes out of view.
-        self.scripted = [] if notes or has_rounds or is_running else _scripted(rest)
+        self.scripted = [] if has_proof or has_rounds or is_running else _scripted(rest)
         """The operations of clients that sent only a few, which are presumably the scenario's own."""
         scripted_clients = {op.client for op in self.scripted}
         self.background = [op for op in rest if op.client not in scripted_clients]
@@ -71,7 +73,8 @@ class ClientLanes:
     def _own_lane(self, op: Operation, group: Group, note: str = "") -> Lane:
         bar = self._bar(op)
         kind = "wrong" if _key(op) == self._wrong else bar.kind
-        label = f"{phrases.operation(op)}; {note}" if note else phrases.operation(op)
+        text = phrases.cited_operation(op, [other for other, _ in self.cited], self._objects)
+        label = f"{text}; {note}" if note else text
         return Lane(group=group, name=f"client {op.client}", spans=(bar._replace(kind=f"{kind} alone", label=label),))
 
     def _bars(self, row: Iterable[Operation], chosen: Collection[int]) -> Iterator[Span]:

@@ -220,8 +220,9 @@ def replicas_agree(evidence: Evidence) -> CheckResult:
         differ = len({read.value for read in reads}) > 1
         if differ and is_overdue:
             waited_s = min(read.invoked_s for read in reads) - quiet_s
-            values = [f"{read.node} read {shown_value(read.value)}" for read in reads]
-            reason = f"the replicas of {history.key} still differ {waited_s:.0f} s "
+            others = [read.value for read in reads]
+            values = [f"{read.node} read {shown_value(read.value, *others)}" for read in reads]
+            reason = f"the replicas of {short(history.key)} still differ {waited_s:.0f} s "
             reason += f"after its last write and the last fault: {listed(values)}"
             # No wait is long enough to prove that they will never agree.
             result = replace(violation(check, reason, *reads), verdict=Verdict.OUTAGE, since_s=quiet_s)
@@ -244,7 +245,8 @@ def writes_survive_eventually(evidence: Evidence) -> CheckResult:
     if lost := [state for state in absent if state.is_overdue]:
         history, reads, _, _ = lost[0]
         write, value, _, _ = history.acknowledged[0]
-        reason = f"{history.key} = {short(value or '')!r} was acknowledged by {write.node} at {write.completed_s:.4f}, "
+        reason = f"{short(history.key)} = {short(value or '')!r} "
+        reason += f"was acknowledged by {write.node} at {write.completed_s:.4f}, "
         reason += f"but {listed([read.node for read in reads])} still read no value at {reads[0].invoked_s:.4f}"
         return violation(check, reason, write, *reads).named(Anomaly.LOST_WRITE)
     keys = counted(len(states), "acknowledged key")

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 
 from bench.checkers.linearizability.checker import Budget, check_linearizable
 from bench.checkers.linearizability.models import Call, Model
@@ -18,7 +19,7 @@ STEPS_PER_CALL = 10
 
 def violation(check: str, reason: str, *operations: Operation) -> CheckResult:
     """Return an INVALID result of `check` that cites the operations. The last operation contradicts the others."""
-    details = tuple(map(line, operations))
+    details = tuple(line(operation, operations) for operation in operations)
     return CheckResult(check, Verdict.INVALID, reason, operations[-1].completed_s, details).citing(*operations)
 
 
@@ -58,9 +59,9 @@ def _as_call(op: Operation) -> Call:
     )
 
 
-def describe_call(call: Call) -> str:
+def describe_call(call: Call, cited: Iterable[Operation] = ()) -> str:
     """Format a call as one line, in the format of a run's history if it comes from a run."""
-    return str(call) if call.source is None else line(call.source)
+    return str(call) if call.source is None else line(call.source, cited)
 
 
 def check_calls(check: str, calls: Sequence[Call], model: Model) -> CheckResult:
@@ -81,6 +82,5 @@ def check_calls(check: str, calls: Sequence[Call], model: Model) -> CheckResult:
     shown = [call for _, section, _ in found.sections() for call in section]
     shown.reverse()  # The call with the wrong response is cited last.
     cited = tuple(OperationRef(call.source.client, call.invoked_s, found.note_on(call)) for call in shown)
-    return replace(
-        check_result, at_s=found.call.completed_s, details=tuple(found.lines(describe_call)), operations=cited
-    )
+    details = found.lines(partial(describe_call, cited=[call.source for call in shown]))
+    return replace(check_result, at_s=found.call.completed_s, details=tuple(details), operations=cited)

@@ -31,6 +31,7 @@ from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
 from bench.checkers.edn import Symbol, text
+from bench.core.text.phrases import without_middle
 
 
 class _Illegal:
@@ -87,7 +88,7 @@ class Call(NamedTuple):
 def format_value(value: Any) -> str:
     try:
         shown = text(value)
-        return shown if len(shown) <= MAX_VALUE_CHARS else f"{shown[:MAX_VALUE_CHARS]}... ({len(shown)} characters)"
+        return without_middle(shown, MAX_VALUE_CHARS)
     except Exception as error:  # noqa: BLE001  A user's state can raise anything.
         return f"unprintable: {type(error).__name__}"
 

@@ -72,9 +72,9 @@ def log(evidence: Evidence, logged: Iterable[Event]) -> list[str]:
     return [_line(event) for event in per_node[-LOG_LINES:]]
 
 
-def line(operation: Operation) -> str:
-    """Format an operation as one line: invocation time, client, request and outcome."""
-    return _line(_request(operation))
+def line(operation: Operation, cited: Iterable[Operation] = ()) -> str:
+    """Format an operation as one line: invocation time, client, request and outcome. See `phrases.cited_operation`."""
+    return _line(_request(operation)._replace(text=phrases.cited_operation(operation, cited)))
 
 
 def _line(event: Event) -> str:

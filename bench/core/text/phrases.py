@@ -1,20 +1,26 @@
 """Short descriptions of requests, operations and the state of nodes, for display."""
 
 import math
+import os
 import re
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
+
+import msgspec
 
 from bench.core.analysis.periods import describe_state
 from bench.core.operations import Access, Operation, Outcome, Response
 from faults.links import Link
-from faults.phrases import listed
+from faults.phrases import listed, some_of
 
 SLOW_S = 0.05
 """Operations that take at least this long are shown with their latency."""
-MAX_VALUE_CHARS = 20
-"""Longer values are cut, so that an operation fits on a line."""
+MAX_VALUE_CHARS = 40
+"""Longer keys and values are cut, so that an operation fits on a line."""
+PART_CHARS = 10
+"""The length of each part of a cut value: its beginning, its end, and the place at which it differs from another."""
+MAX_KEYS_SHOWN = 4
 NOT_IN_XML = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
 """Characters that XML 1.0 does not allow (production 2)."""
 
@@ -32,6 +38,43 @@ def operation(op: Operation) -> str:
     return f"to {op.node}: {op.request.describe_with_sequence()}: {result}{took}{attempts}"
 
 
+def cited_operation(op: Operation, cited: Iterable[Operation], objects: Sequence[str] = ()) -> str:
+    """Describe one of the operations that a violation has `cited`, so that their contradiction is visible.
+
+    A request for many keys begins with the wrong `objects`. A cut value shows where it differs from the others.
+    """
+    text = operation(focused(op, objects))
+    others = [value for other in cited for value in _texts_of(other)]
+    for value in _texts_of(op):
+        if short(value) in text:
+            text = text.replace(short(value), short(value, others))
+    return text
+
+
+def focused(op: Operation, objects: Sequence[str]) -> Operation:
+    """Return the operation for display, with these objects first in its request and in its result."""
+    wanted = [name for name in objects if name in op.request.objects]
+    if not wanted or len(op.request.objects) == 1:
+        return op
+    response = op.response
+    if isinstance(response.result, dict):
+        response = response._replace(result=dict.fromkeys(wanted) | response.result)
+    return msgspec.structs.replace(op, request=op.request.starting_with(wanted), response=response)
+
+
+def _texts_of(op: Operation) -> Iterator[str]:
+    """Yield the keys and values of the operation's request and result."""
+    pending = [msgspec.to_builtins(op.request.arguments, enc_hook=repr), op.response.result]
+    while pending:
+        match pending.pop():
+            case str(text):
+                yield text
+            case dict(items):
+                pending += items.values()
+            case list(items) | tuple(items):
+                pending += items
+
+
 def outcome(response: Response, *, with_result: bool = False) -> str:
     """Return "ok", or the outcome with its reason. `with_result` adds the result and the log index to an "ok"."""
     if response.outcome is not Outcome.OK:
@@ -41,7 +84,7 @@ def outcome(response: Response, *, with_result: bool = False) -> str:
         return "ok"
     parts = ["ok"]
     if result := _result_text(response.result):
-        parts.append(short(result))
+        parts.append(result)
     if response.modify_index is not None:
         parts.append(f"at index {response.modify_index}")
     return ", ".join(parts)
@@ -60,12 +103,28 @@ def outcome_counts(operations: Sequence[Operation]) -> str:
 
 def _result_text(result: object) -> str:
     if isinstance(result, dict):
-        return ", ".join(f"{name} = {value}" for name, value in result.items())
-    return "" if result is None else str(result)
+        return some_of([_pair(str(name), value) for name, value in result.items()], MAX_KEYS_SHOWN)
+    return "" if result is None else short(str(result))
 
 
-def short(value: str) -> str:
-    return value if len(value) <= MAX_VALUE_CHARS else f"{value[:MAX_VALUE_CHARS]}... ({len(value)} characters)"
+def _pair(name: str, value: object) -> str:
+    return f"{short(name)} has no value" if value is None else f"{short(name)} = {short(str(value))}"
+
+
+def short(value: str, others: Collection[str] = ()) -> str:
+    """Return a key or value, or only its ends and its length if it is long.
+
+    If one of `others` would then look the same, also show the place at which they differ.
+    """
+    if len(value) <= MAX_VALUE_CHARS:
+        return value
+    parts = [value[:PART_CHARS], value[-PART_CHARS:]]
+    alike = [other for other in others if other != value and short(other) == short(value)]
+    if alike:
+        position = max(len(os.path.commonprefix([value, other])) for other in alike)  # noqa: RUF071
+        start = position - PART_CHARS // 2
+        parts.insert(1, value[start : start + PART_CHARS])
+    return f"{'...'.join(parts)} ({len(value)} characters)"
 
 
 def without_middle(text: str, limit: int) -> str:

@@ -7,7 +7,8 @@ Most wrong reads return an old value, and the later reads of the key decide the 
 * *stale read*: the old value does not stay.
 * *lost write or stale read*: the key ends with the old value, but only on other nodes and before the recovery phase.
   This counts as a stale read if a fault kept the read's node behind, and the acknowledging node had no cause to lose
-  data. Also: every node has the old value until the key is overwritten.
+  data. Also: every node has the old value until the key is overwritten, or a round stops at the violation just after
+  the acknowledging node has returned the old value.
 """
 
 import math
@@ -20,7 +21,7 @@ from bench.core.analysis.periods import cluster_fault_periods
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
 from bench.core.text.phrases import short
-from bench.core.timeline import Status, Stopped
+from bench.core.timeline import RoundEnded, Status, Stopped
 from bench.core.verdict import Anomaly, CheckResult
 from bench.workloads.key_value.freshness import Replicas
 from bench.workloads.key_value.histories import Effect, KeyHistory, key_histories
@@ -144,7 +145,7 @@ class _WrongRead:
         previous = self._earlier[-1]
         if previous.value == self._read.value:
             return None
-        clause = f", after {previous.node} had returned {shown_value(previous.value)}"
+        clause = f", after {previous.node} had returned {shown_value(previous.value, self._read.value)}"
         return self._result(Anomaly.NON_MONOTONIC_READ, clause, previous)
 
     def as_changed_index(self) -> CheckResult | None:
@@ -163,7 +164,9 @@ class _WrongRead:
 
     def _result(self, anomaly: Anomaly, clause: str, *earlier: Operation) -> CheckResult:
         read = self._read
-        returned = f"{read.node} returned {shown_value(read.value)} for {self._history.key} at {read.completed_s:.4f}"
+        others = [op.value for op in earlier if op.ok] or [value for _, value in self._history.writes]
+        returned = f"{read.node} returned {shown_value(read.value, *others)} for {short(self._history.key)}"
+        returned += f" at {read.completed_s:.4f}"
         return violation(self._check, returned + clause, *earlier, read).named(anomaly)
 
 
@@ -180,8 +183,16 @@ class _MissedWrite:
         self._missed = missed
         self._recovery_s = recovery_s
         self._later = _reads_since(read.invoked_s, history, read, replicas)
-        self._final = _reads_since(max(recovery_s, missed.write.completed_s), history, read, replicas)
-        """The reads after all faults were healed. Their order is arbitrary, so some may precede the wrong read."""
+        final_s = max(recovery_s, missed.write.completed_s)
+        self._final = _reads_since(final_s, history, read, replicas) or [
+            final
+            for final in history.reads
+            if final.invoked_s >= final_s and replicas.fresh_s(final) >= missed.write.completed_s
+        ]
+        """The reads after all faults were healed, which may be of the own copies of converged nodes.
+
+        Their order is arbitrary, so some may precede the wrong read.
+        """
         self._last = {later.node: later for later in self._final or self._later}
         """Each node's last read. If there are final reads, only those count."""
         later_values = {value for write, value in history.writes if write.invoked_s > missed.write.completed_s}
@@ -200,10 +211,14 @@ class _MissedWrite:
     def as_lost_write(self, evidence: Evidence) -> CheckResult | None:
         """Return a violation if the key's last read still has the outdated value, and no node has a newer value."""
         write = self._missed.write
-        if self._current_nodes or self._later[-1].node not in self._outdated_nodes:
+        if self._current_nodes or (self._final or self._later)[-1].node not in self._outdated_nodes:
             return None
-        if self._final or write.node in self._outdated_nodes:
+        if self._final:
             anomaly = Anomaly.LOST_WRITE
+        elif write.node in self._outdated_nodes:
+            is_brief = self._last[write.node].invoked_s < self._read.completed_s + LAG_S
+            was_stopped = any(is_cut_short(ended, evidence) for ended in evidence.records(RoundEnded))
+            anomaly = Anomaly.LOST_OR_STALE if is_brief and was_stopped else Anomaly.LOST_WRITE
         elif _was_kept_behind(self._read, write, evidence) and not _may_have_lost(
             write, self._read.completed_s, evidence
         ):
@@ -213,7 +228,7 @@ class _MissedWrite:
         else:
             anomaly = Anomaly.LOST_OR_STALE
         reason = f"{self._contradiction(self._outdated_nodes)} at {self._read.completed_s:.4f}"
-        if len(self._later) > 1:
+        if len(self._later) > 1 or any(final.invoked_s > self._read.invoked_s for final in self._final):
             reason += " and later"
         confirmation = self._last_confirmation()
         cited = [write, confirmation, self._read] if confirmation is not None else [write, self._read]
@@ -255,11 +270,12 @@ class _MissedWrite:
         else:
             acknowledged = "a newer one"
         gap = _duration(self._read.invoked_s - write.completed_s)
-        reason = f"{self._read.node} returned {returned} of {self._history.key}, "
+        reason = f"{self._read.node} returned {returned} of {short(self._history.key)}, "
         reason += f"{gap} after {write.node} had acknowledged {acknowledged}"
         anomaly = Anomaly.STALE_READ
         again_s = [later.invoked_s for later, _ in self._history.writes if later.invoked_s > write.completed_s]
-        if readers := {later.node for later in self._later if later.value == self._missed.value}:
+        reads = [read for read in (*self._later, *self._final) if read.invoked_s >= self._read.invoked_s]
+        if readers := {later.node for later in reads if later.value == self._missed.value}:
             note = f"the write is not lost: {listed(sorted(readers))} returned it later"
         elif again_s and min(again_s) > self._read.invoked_s:
             overwritten = _duration(min(again_s) - self._read.invoked_s)
@@ -297,17 +313,22 @@ class _MissedWrite:
     def _contradiction(self, other_readers: Iterable[str]) -> str:
         """Return a sentence such as "k = 'b' was acknowledged by n1 at 1.0000, but n2 and n3 read 'a'"."""
         write, value, _, _ = self._missed
-        key = self._history.key
-        change = f"the deletion of {key}" if value is None else f"{key} = {shown_value(value)}"
+        key = short(self._history.key)
+        change = f"the deletion of {key}" if value is None else f"{key} = {shown_value(value, self._read.value)}"
         acknowledged = f"{change} was acknowledged by {write.node} at {write.completed_s:.4f}"
         readers = sorted({self._read.node, *other_readers})
-        return f"{acknowledged}, but {listed(readers)} read {shown_value(self._read.value)}"
+        return f"{acknowledged}, but {listed(readers)} read {shown_value(self._read.value, value)}"
 
 
 def _reads_since(since_s: float, history: KeyHistory, wrong: Operation, replicas: Replicas) -> list[Operation]:
     """Return the reads from `since_s` on to compare the `wrong` read with: only linearizable ones, if it is one too."""
     reads = [read for read in history.reads if read.invoked_s >= since_s]
     return list(filter(replicas.is_linearizable, reads)) if replicas.is_linearizable(wrong) else reads
+
+
+def is_cut_short(ended: RoundEnded, evidence: Evidence) -> bool:
+    """Return whether the run stopped in or just after this round, so that its last reads may precede a heal."""
+    return ended.stopped_at_violation or evidence.end_s < ended.at_s + LAG_S
 
 
 def _was_kept_behind(read: Operation, write: Operation, evidence: Evidence) -> bool:
@@ -339,5 +360,6 @@ def _duration(seconds: float) -> str:
     return f"{seconds:.1f} s" if seconds > 0.9 else f"{1000 * seconds:.3g} ms"
 
 
-def shown_value(value: object) -> str:
-    return "no value" if value is None else repr(short(str(value)))
+def shown_value(value: object, *others: object) -> str:
+    """Return a value for a sentence. A long one shows where it differs from the `others`."""
+    return "no value" if value is None else repr(short(str(value), list(map(str, others))))

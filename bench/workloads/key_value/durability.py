@@ -24,9 +24,10 @@ from bench.core.analysis.other_clients import unrecorded_writes
 from bench.core.analysis.periods import fault_periods
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request
+from bench.core.text.phrases import short
 from bench.core.timeline import Converged, FaultBegan, RecoveryBegan, RecoveryFinished, RoundEnded, UserCommand
 from bench.core.verdict import Anomaly, CheckResult, Verdict, by_precedence
-from bench.workloads.key_value.anomalies import classify_wrong_read, shown_value
+from bench.workloads.key_value.anomalies import classify_wrong_read, is_cut_short, shown_value
 from bench.workloads.key_value.freshness import Replicas
 from bench.workloads.key_value.histories import Effect, KeyHistory, key_histories
 from bench.workloads.key_value.requests import Cas, Delete, Freshness, Get, GetAll, WriteRequest
@@ -98,9 +99,9 @@ def diverged_copies(evidence: Evidence) -> Iterator[CheckResult]:
 def _diverged_copy(history: KeyHistory, own: Operation, of_cluster: Operation, evidence: Evidence) -> CheckResult:
     def state(read: Operation) -> str:
         version = f" in version {read.modify_index}" if own.value == of_cluster.value else ""
-        return shown_value(read.value) + version
+        return shown_value(read.value, own.value, of_cluster.value) + version
 
-    reason = f"{own.node} has caught up, but its own copy of {history.key} has {state(own)}, "
+    reason = f"{own.node} has caught up, but its own copy of {short(history.key)} has {state(own)}, "
     reason += f"and the cluster has {state(of_cluster)}"
     last_writes = {value: write for write, value in history.writes}
     last_writes |= {value: effects[-1].write for value, effects in history.effects.items()}
@@ -207,9 +208,11 @@ def _as_wrong_copy(result: CheckResult, missed: Effect, read: Operation, evidenc
     if shown and result.anomaly in (Anomaly.STALE_READ, Anomaly.DIVERGED_REPLICAS):
         (key,) = read.request.objects
         (later_key,) = shown.read.request.objects
-        reason = f"{read.node} has skipped a write: its own copy of {key} had {shown_value(read.value)} "
-        reason += f"instead of {shown_value(missed.value)}, {read.invoked_s - shown.read.completed_s:.0f} s after "
-        reason += f"it had shown a later write of {later_key}"
+        reason = f"{read.node} has skipped a write: its own copy of {short(key)} "
+        reason += f"had {shown_value(read.value, missed.value)} instead of {shown_value(missed.value, read.value)}, "
+        reason += (
+            f"{read.invoked_s - shown.read.completed_s:.0f} s after it had shown a later write of {short(later_key)}"
+        )
         result = violation(result.check, reason, missed.write, shown.write, shown.read, read)
         result = result.named(Anomaly.DIVERGED_REPLICAS)
     return with_advice_on_copy(result, read.node, evidence)
@@ -220,7 +223,8 @@ def _recovery_s(evidence: Evidence) -> float:
     if recoveries := list(evidence.records(RecoveryFinished)):
         return max(recovery.since_s for recovery in recoveries)
     last_fault_s = max((began.at_s for began in evidence.records(FaultBegan)), default=0.0)
-    round_ends_s = [ended.at_s for ended in evidence.records(RoundEnded) if ended.at_s > last_fault_s]
+    last_rounds = (ended for ended in evidence.records(RoundEnded) if ended.at_s > last_fault_s)
+    round_ends_s = [ended.at_s for ended in last_rounds if not is_cut_short(ended, evidence)]
     return min(max(round_ends_s, default=math.inf), _healed_by_user_s(evidence))
 
 

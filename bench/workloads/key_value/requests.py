@@ -1,21 +1,20 @@
 """The requests of a key-value store. A key's *index* is the log index of its last write, or 0 if it is absent."""
 
 import unicodedata
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from enum import StrEnum
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Self
 
 import msgspec
 
 from bench.core.operations import Access, Operation, Outcome, Request, Response
-from bench.core.text.phrases import short
+from bench.core.text.phrases import MAX_KEYS_SHOWN, short
 from faults.arguments import convert_fields
 from faults.errors import UserError
 from faults.phrases import some_of
 
 MISMATCH = "cas mismatch"
 NO_KEY = "key not found"
-MAX_KEYS_SHOWN = 4
 RESERVED_KEYS = (".", "..")
 """Path segments that URL normalization removes."""
 NON_TEXT_CATEGORIES = ("Cc", "Cs", "Zl", "Zp")
@@ -49,7 +48,7 @@ class Item(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     def describe(self) -> str:
         condition = "" if self.expected_index is None else f" if its index is {self.expected_index}"
-        change = self.key if self.value is None else f"put {self.key} = {short(self.value)}"
+        change = short(self.key) if self.value is None else f"put {short(self.key)} = {short(self.value)}"
         return f"{change}{condition}"
 
 
@@ -154,6 +153,10 @@ class _Batch(WriteRequest, frozen=True, gc=False):
         for item in self.items:  # Not in `Item`, which also holds the numbers and lists of Jepsen's histories.
             convert_fields(item)
 
+    def starting_with(self, objects: Sequence[str], /) -> Self:
+        items = sorted(self.items, key=lambda item: item.key not in objects)
+        return msgspec.structs.replace(self, items=tuple(items))
+
 
 class SetAll(_Batch, frozen=True, gc=False):
     function: ClassVar[str] = "set_all"
@@ -188,9 +191,9 @@ class Get(_OnKeys, frozen=True, gc=False):
 
     def describe(self) -> str:
         if self.freshness is Freshness.STALE:
-            return f"get {self.key}"
+            return f"get {short(self.key)}"
         level = "strong" if self.freshness is Freshness.LEASE else self.freshness  # Most systems have no leases.
-        return f"{level} get {self.key}"
+        return f"{level} get {short(self.key)}"
 
     def client_arguments(self) -> Iterable[Any]:
         return self.key, self.access is Access.LINEARIZABLE_READ
@@ -212,8 +215,11 @@ class GetAll(_OnKeys, frozen=True, gc=False):
     def objects(self) -> tuple[str, ...]:
         return self.keys
 
+    def starting_with(self, objects: Sequence[str], /) -> Self:
+        return msgspec.structs.replace(self, keys=tuple(dict.fromkeys([*objects, *self.keys])))
+
     def describe(self) -> str:
-        return f"get {some_of(self.keys, MAX_KEYS_SHOWN)}"
+        return f"get {some_of(list(map(short, self.keys)), MAX_KEYS_SHOWN)}"
 
     def response_to(self, result: Any, functions: Collection[str]) -> Response:
         pairs = (_require(result, dict) or {}).items()

@@ -19,7 +19,7 @@ from typing import NamedTuple
 from bench.checkers.linearizability.calls import violation
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
-from bench.core.text.phrases import short
+from bench.core.text.phrases import focused, short
 from bench.core.verdict import Anomaly, CheckResult, Verdict, passed
 from bench.workloads.key_value.anomalies import classify_wrong_read
 from bench.workloads.key_value.durability import diverged_copies
@@ -77,7 +77,7 @@ def stale_reads_were_written(evidence: Evidence) -> CheckResult:
         winner = winners.setdefault((cas.key, cas.expected_index), write)
         may_recur = not cas.expected_index and None in history.effects  # A deletion restores the index 0.
         if winner.request != cas and not may_recur:
-            reason = f"{read.node} returned {cas.key} from a compare-and-set that lost to another"
+            reason = f"{read.node} returned {short(cas.key)} from a compare-and-set that lost to another"
             result = violation(check, reason, write, winner, read).named(Anomaly.DIRTY_READ)
             return replace(result, is_secondary=True)
     return passed(check, len(reads), f"{counted(len(reads), 'local read')}, all of written values", "no local read")
@@ -87,7 +87,7 @@ def _unwritten_value(check: str, key: str, read: Operation, later_writes: Sequen
     why = "no client wrote"
     if later_writes:
         why = f"was not written until {min(write.invoked_s for write in later_writes):.4f}"
-    reason = f"{read.node} read {key} = {short(read.value)!r} at {read.completed_s:.4f}, which {why}"
+    reason = f"{read.node} read {short(key)} = {short(read.value)!r} at {read.completed_s:.4f}, which {why}"
     return violation(check, reason, read).named(Anomaly.UNWRITTEN_VALUE)
 
 
@@ -129,9 +129,9 @@ def batch_reads_are_atomic(evidence: Evidence) -> CheckResult:
         if read.first > read.last:
             newer = max(read.spans, key=lambda key: read.spans[key].first)
             older = min(read.spans, key=lambda key: read.spans[key].last)
-            reason = f"{read.operation.node} returned a value of {newer!r} written {_at(read.first, evidence)}, "
-            reason += f"together with a value of {older!r} that was last current {_at(read.last, evidence)}"
-            result = violation(check, reason, read.operation)
+            reason = f"{read.operation.node} returned a value of {short(newer)!r} written {_at(read.first, evidence)}, "
+            reason += f"together with a value of {short(older)!r} that was last current {_at(read.last, evidence)}"
+            result = violation(check, reason, focused(read.operation, (older, newer)))
             if any(copy.nodes[0] == read.operation.node for copy in diverged_copies(evidence)):
                 # `acknowledged_writes_survive` reports that cause, with both values.
                 return replace(result.named(Anomaly.FRACTURED_READ), is_secondary=True)

@@ -1,4 +1,4 @@
-"""Error messages for a missing leader and for unsuccessful requests."""
+"""Descriptions of operations, and error messages for a missing leader and for unsuccessful requests."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ import pytest
 from bench.backends.simulated.backend import SimulatedCluster
 from bench.core.errors import NoSuchNodeError, WaitTimeoutError
 from bench.core.operations import Operation, Outcome, Request, Response
-from bench.core.text.phrases import ElectionBlockers, describe_blockers, no_node_has_role
-from bench.workloads.key_value.requests import Delete, Freshness, Get, Put, not_served
+from bench.core.text.phrases import ElectionBlockers, cited_operation, describe_blockers, no_node_has_role
+from bench.workloads.key_value.requests import Delete, Freshness, Get, GetAll, Put, not_served
 from faults.cuts import between, isolate, split
 from faults.links import Link
 from tests.plans import plan
@@ -105,3 +105,11 @@ def test_missing_leader_error_lists_active_faults() -> None:
 )
 def test_request_error_states_whether_it_took_effect(sent: Request, response: Response, expected: str) -> None:
     assert not_served(Operation(0, "n1", sent, response, 0, 1), "n2 is down") == expected
+
+
+@pytest.mark.parametrize(("found", "shown"), [({"z": "old"}, "z = old"), ({}, "z has no value")])
+def test_a_wrong_read_of_many_keys_begins_with_the_wrong_one(found: dict[str, str], shown: str) -> None:
+    response = Response(Outcome.OK, result=dict.fromkeys("abcde", "1") | found)
+    read = Operation(0, "n1", GetAll(tuple("abcdez")), response, 0, 0)
+    expected = f"to n1: get z, a, b, c and 2 more: ok, {shown}, a = 1, b = 1, c = 1 and 2 more"
+    assert cited_operation(read, [read], ["z"]) == expected

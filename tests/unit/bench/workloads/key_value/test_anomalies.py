@@ -12,6 +12,7 @@ from bench.core.checker import AnyCheck
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.timeline import (
+    Converged,
     Exited,
     Killed,
     Record,
@@ -30,7 +31,7 @@ from faults.kinds import Cut, Pause
 from faults.links import Link
 from tests.unit.bench.operations import CLIENTS
 from tests.unit.bench.records import active
-from tests.unit.bench.workloads.key_value.histories import NOT_KNOWN, at, done, linearizable_read
+from tests.unit.bench.workloads.key_value.histories import NOT_KNOWN, at, done, linearizable_read, stale_read
 
 OLD, NEW = done(1, Put("k", "old"), None), done(30, Put("k", "new"), None)
 STALE = [OLD, NEW, linearizable_read(30.12, "old"), linearizable_read(31, "new")]
@@ -141,6 +142,48 @@ def test_reads_after_the_last_fault_decide_whether_a_write_is_lost(healed: Recor
     split_brain = linearizable_read(31, "old"), linearizable_read(32, "new", node="n1")
     (result,) = results_of([OLD, NEW, *split_brain, linearizable_read(41, "old")], healed)
     assert result.reason.startswith("lost write: ")
+
+
+@pytest.mark.parametrize(
+    ("values", "name"),
+    [(("old", "old"), "lost write: "), (("new", "new"), "stale read: "), (("new", "old"), "replicas differ: ")],
+)
+def test_the_own_copies_of_converged_nodes_count_as_final_reads(values: tuple[str, str], name: str) -> None:
+    final = [stale_read(42, value, node) for node, value in zip(("n1", "n2"), values, strict=True)]
+    recovery = Converged(41, 40, ("n1", "n2")), RecoveryFinished(43, 40, None, RecoveryOutcome.RESTART_DID_NOT_HELP)
+    (result,) = results_of([OLD, NEW, linearizable_read(31, "old"), *final], *active(Pause("n2"), 29, 30.9), *recovery)
+    assert result.reason.startswith(name)
+    assert "no later read shows whether the write is lost" not in result.notes
+
+
+@pytest.mark.parametrize("is_marked", [True, False])
+@pytest.mark.parametrize(
+    ("node", "first_s", "name"),
+    [("n2", 31, "stale read: "), ("n1", 32.9, "lost write or stale read: "), ("n1", 31, "lost write: ")],
+)
+def test_the_last_reads_of_a_stopped_round_are_not_final(node: str, first_s: float, name: str, is_marked: bool) -> None:
+    reads = [linearizable_read(at_s, "old", node=node) for at_s in (first_s, 33.2)]
+    stopped = RoundEnded(33.1, 28, PlannedRound("last"), stopped_at_violation=is_marked), ScenarioEnded(33.15)
+    (result,) = results_of([OLD, NEW, *reads], *active(Pause("n2"), 29, 30.9), *stopped)
+    assert result.reason.startswith(name)
+
+
+@pytest.mark.parametrize("template", ["{}" + 90 * "x", 90 * "x" + "{}", 45 * "x" + "{}" + 45 * "x"])
+def test_long_values_show_where_they_differ(template: str) -> None:
+    old, new = template.format(7104), template.format(7250)
+    writes = done(1, Put("k", old), None), done(30, Put("k", new), None)
+    (result,) = results_of([*writes, linearizable_read(31, old), linearizable_read(32, old, node="n1")])
+    for text in (result.reason, "\n".join(result.details)):
+        assert "7104" in text
+        assert "7250" in text
+        assert 40 * "x" not in text
+
+
+def test_a_long_key_is_cut() -> None:
+    key = 500 * "k"
+    read = at(31, Get(key, Freshness.LINEARIZABLE), Response(Outcome.OK))
+    (result,) = results_of([done(30, Put(key, "new"), None), read])
+    assert all(len(text) < 200 and "(500 characters)" in text for text in (result.reason, *result.details))
 
 
 @pytest.mark.parametrize("n1_read_s", [41, 41.95, 43])
