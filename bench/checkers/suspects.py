@@ -44,7 +44,9 @@ def serving_node_notes(result: CheckResult, evidence: Evidence) -> Iterator[str]
 
 
 def cited_operations(result: CheckResult, evidence: Evidence) -> list[Operation]:
-    """Return the operations that a result cites as evidence. The last is the operation with the wrong response."""
+    """Return the operations that prove a result. The last is the operation with the wrong response."""
+    if result.verdict is Verdict.FAILED:  # It cites the test's last requests, which prove nothing.
+        return []
     wanted = [(cited.client, cited.invoked_s) for cited in result.operations]
     found = {(op.client, op.invoked_s): op for op in evidence.history} if wanted else {}
     return [found[key] for key in wanted if key in found]
@@ -55,7 +57,7 @@ def _notes_on(op: Operation, evidence: Evidence, noun: str) -> Iterator[str]:
     if _lacked_majority(op.node, op.invoked_s, op.completed_s, evidence):
         yield f"{op.node} was cut off from a majority throughout {noun}"
     if changes := list(_role_changes_around(op, evidence)):
-        at_s, change = changes[-1]
+        at_s, change = min(reversed(changes), key=lambda change: _distance_s(op, change[0]))
         yield f"{op.node} {change} {_relative_to(op, at_s)} {noun}"
         return
     own = _last_status(op.node, evidence, op.invoked_s)
@@ -75,6 +77,10 @@ def _lacked_majority(node: str, since_s: float, until_s: float, evidence: Eviden
     return bool(nodes) and 2 * len(nodes - unreachable) <= len(nodes)
 
 
+def _distance_s(op: Operation, at_s: float) -> float:
+    return max(0.0, op.invoked_s - at_s, at_s - op.completed_s)
+
+
 def _relative_to(op: Operation, at_s: float) -> str:
     if at_s < op.invoked_s:
         return f"{op.invoked_s - at_s:.2f} s before"
@@ -82,15 +88,25 @@ def _relative_to(op: Operation, at_s: float) -> str:
 
 
 def _role_changes_around(op: Operation, evidence: Evidence) -> Iterator[tuple[float, str]]:
-    """Yield (time, phrase) whenever the operation's node gained or lost leadership close to the operation."""
+    """Yield (time, phrase) whenever the operation's node gained or lost leadership close to the operation.
+
+    The times are those of the explanation's events: from the node's trace, or else from the first status to show it.
+    """
+    trace = evidence.traces.get(op.node, ())
     statuses = (status for status in evidence.records(Status) if status.node == op.node and not status.key)
-    for before, after in itertools.pairwise(statuses):
-        if not op.invoked_s - RECENT_S <= after.at_s <= op.completed_s + STATUS_LAG_S:
+    roles = [(each["at_s"], each.get("role"), each["term"]) for each in trace if each["event"] in ("start", "role")]
+    until_s = op.completed_s if roles else op.completed_s + STATUS_LAG_S
+    roles = roles or [(status.at_s, status.role, status.term) for status in statuses]
+    led_terms = set()
+    for (_, old_role, old_term), (at_s, role, term) in itertools.pairwise(roles):
+        if old_role == "Leader" and old_term:
+            led_terms.add(old_term)
+        if not op.invoked_s - RECENT_S <= at_s <= until_s:
             continue
-        if after.role == "Leader" and (before.role, before.term) != (after.role, after.term):
-            yield after.at_s, f"became leader (term {after.term})" if after.term else "became the leader"
-        elif before.role == "Leader" and after.role != "Leader":
-            yield after.at_s, "stopped leading"
+        if role == "Leader" and (old_role, old_term) != (role, term) and term not in led_terms:
+            yield at_s, f"became leader (term {term})" if term else "became the leader"
+        elif old_role == "Leader" and role != "Leader":
+            yield at_s, "stopped leading"
 
 
 def _last_status(node: str, evidence: Evidence, at_s: float) -> Status | None:

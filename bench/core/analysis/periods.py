@@ -1,5 +1,6 @@
 """The periods of a run in which faults were active, nodes were down, and the bench froze."""
 
+import itertools
 import math
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
@@ -19,7 +20,7 @@ from bench.core.timeline import (
     Stopped,
     select,
 )
-from bench.core.verdict import CheckResult, Verdict
+from bench.core.verdict import Anomaly, CheckResult, Verdict
 from faults.kinds import KINDS, Fault, Kind, Reset, Stop, Strand, Target
 from faults.kinds.mechanisms import Hits
 from faults.links import Link
@@ -29,6 +30,9 @@ STATUS_LAG_S = 1.0
 """The delay with which polled statuses may reveal a violation."""
 EARLY_IN_ROUND = 0.5
 """A violation within this first fraction of a round may come from a write that the previous round lost."""
+HEALED_S = 0.2
+HEALED_SHARE = 0.1
+"""A round has healed its faults and seen the cluster serve this long before its end, or this share of a short one."""
 DECIMALS = 6
 """Times that are equal to this many decimals count as simultaneous, because node clocks have rounding errors."""
 
@@ -227,7 +231,8 @@ def likely_round(result: CheckResult, rounds: Iterable[RoundEnded]) -> RoundEnde
     """Guess the round that caused a violation. Returns None if it appeared before the first round.
 
     This is usually the round in which it appeared. But a lost write is detected only by a read, which may come early in
-    the next round or in the recovery phase. The guess is then the round of the last correct operation.
+    the next round or in the recovery phase. The guess is then the round of the last correct operation, or the one after
+    it if that round had already healed. A stale read needs no such guess, because its write still exists.
     """
     appeared_s = _appeared_s(result)
     is_from_statuses = bool(result.indexes or result.terms) and not result.operations
@@ -236,11 +241,13 @@ def likely_round(result: CheckResult, rounds: Iterable[RoundEnded]) -> RoundEnde
     begun = [executed for executed in rounds if executed.since_s <= appeared_s]
     if not begun:
         return None
-    is_outage = result.since_s is not None
-    caused_s = appeared_s if is_outage else last_correct_s(result, appeared_s)
-    for suspect in _suspects(begun, appeared_s):
+    if result.verdict is not Verdict.INVALID or result.anomaly is Anomaly.STALE_READ:
+        return begun[-1]
+    caused_s = last_correct_s(result, appeared_s)
+    for suspect, following in itertools.pairwise(_suspects(begun, appeared_s)):
         if suspect.since_s <= caused_s <= suspect.at_s:
-            return suspect
+            healed_s = suspect.at_s - min(HEALED_S, HEALED_SHARE * (suspect.at_s - suspect.since_s))
+            return suspect if caused_s < healed_s else following
     return begun[-1]
 
 

@@ -3,6 +3,7 @@
 import pytest
 
 from bench.checkers.notes import with_notes, with_other_anomalies
+from bench.core.analysis.periods import likely_round
 from bench.core.case import PlannedRound
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Response
@@ -47,6 +48,14 @@ def notes(anomaly: Anomaly, *timeline: Record) -> tuple[str, ...]:
             (*FIRST_TERM, status(20.3, "n3", "Leader", 3)),
             "n3 became leader (term 3) at about the time of this read",
         ),
+        (
+            (*FIRST_TERM, status(19.7, "n3", "Leader", 3), status(20.8, "n3", "Follower", 4)),
+            "n3 became leader (term 3) 0.10 s before this read",
+        ),
+        (
+            (*FIRST_TERM, status(17, "n3", "Leader", 3), status(20.1, "n3", "Follower", 4)),
+            "n3 stopped leading at about the time of this read",
+        ),
         (FIRST_TERM, "at this read, n3 had last reported the role Follower in term 2, and n1 was the leader in term 2"),
         (
             (status(1, "n3", "Leader", 2), status(17, "n1", "Leader", 3)),
@@ -56,6 +65,25 @@ def notes(anomaly: Anomaly, *timeline: Record) -> tuple[str, ...]:
 )
 def test_the_first_note_is_about_the_node_that_served_the_read(timeline: tuple[Record, ...], note: str) -> None:
     assert notes(Anomaly.STALE_READ, *timeline)[0] == note
+
+
+def test_a_change_of_role_has_the_time_of_the_trace_if_there_is_one() -> None:
+    trace = {"at_s": 0, "event": "start", "term": 0}, {"at_s": 19.5, "event": "role", "role": "Leader", "term": 3}
+    found = with_notes(proof(Anomaly.STALE_READ), Evidence((WRITE, READ), {"n3": trace}, N3_LEADS))
+    assert found.notes[0] == "n3 became leader (term 3) 0.30 s before this read"
+
+
+@pytest.mark.parametrize(
+    ("anomaly", "boundary_s", "name"),
+    [(Anomaly.STALE_READ, 19, "second"), (Anomaly.LOST_WRITE, 19, "first"), (Anomaly.LOST_WRITE, 18.05, "second")],
+)
+def test_the_previous_round_is_blamed_only_for_a_write_that_it_may_have_lost(
+    anomaly: Anomaly, boundary_s: float, name: str
+) -> None:
+    rounds = RoundEnded(boundary_s, 10, PlannedRound("first")), RoundEnded(30, boundary_s, PlannedRound("second"))
+    likely = likely_round(proof(anomaly), rounds)
+    assert likely is not None
+    assert likely.round.name == name
 
 
 def test_a_loss_also_describes_the_node_that_acknowledged_the_write() -> None:
