@@ -19,7 +19,7 @@ from bench.core.errors import (
 )
 from bench.core.operations import FailedRequestError, Outcome
 from bench.core.text import event_listing
-from bench.core.timeline import PortTaken, ScenarioFailed, select
+from bench.core.timeline import PortTaken, RecoveryFinished, RoundEnded, ScenarioFailed, select
 from bench.core.user_code.timeouts import TimeLimitError
 from bench.core.user_code.tracebacks import (
     error_details,
@@ -82,12 +82,12 @@ def classify(raised: BaseException, phase: Phase, cluster: Cluster, manifest: Ma
         case UnsupportedError() if is_test:
             return CheckResult(OUTCOME, Verdict.SKIPPED, str(error))
         case AssertionError() if phase in (Phase.TEST, Phase.RECOVERY) and is_raised_by_user(error):
-            return _failed(cluster, error)
+            return _failed_assertion(cluster, error)
         case AssertionError() if not isinstance(raised, AssertionError):  # Pytest-timeout has interrupted the bench.
             reason = f"{line_of(error)} {phase} did not finish: {error}".strip()
             return replace(_failed(cluster, error), verdict=Verdict.ERROR, reason=reason, rule=CRASHED)
         case FailedRequestError() if is_test and manifest.kind is RunKind.TEST:  # The test expected a response.
-            return _failed(cluster, error)
+            return _failed_assertion(cluster, error)
         case DidNotStartError() if any(select(cluster.timeline, PortTaken)):  # That is not the system's fault.
             return _error(cluster, error)
         case WaitTimeoutError() | NodeCrashedError() if is_test and cluster.backend.state.lifecycle.has_been_ready:
@@ -113,6 +113,16 @@ def _raised_s(cluster: Cluster, error: BaseException) -> float:
 
 def _failed(cluster: Cluster, error: BaseException) -> CheckResult:
     return CheckResult(OUTCOME, Verdict.FAILED, headline(error), _raised_s(cluster, error), error_details(error))
+
+
+def _failed_assertion(cluster: Cluster, error: BaseException) -> CheckResult:
+    """Return a FAILED result that cites the last requests of the test or round, because it is probably about them."""
+    failure = _failed(cluster, error)
+    raised_s = _raised_s(cluster, error)
+    ends = (record for record in cluster.timeline if isinstance(record, RecoveryFinished | RoundEnded))
+    began_s = max((end.at_s for end in ends if end.at_s < raised_s), default=0.0)
+    own = cluster.backend.state.own_operations.copy()
+    return replace(failure, operations=cite(op for op in own if began_s <= op.invoked_s <= raised_s))
 
 
 def _failed_wait(cluster: Cluster, error: WaitTimeoutError | NodeCrashedError, manifest: Manifest) -> CheckResult:

@@ -1,5 +1,6 @@
 """The state that a backend shares with its parts. It is created before them, and depends on none."""
 
+from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from enum import Enum, auto
@@ -11,11 +12,13 @@ from bench.core.errors import ClusterStoppedError, UnsupportedError, ViolationEr
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.expected import Expected
 from bench.core.history import History, HistoryRecord
-from bench.core.operations import Request
+from bench.core.operations import Operation, Request
 from bench.core.secrets import Secrets
 from bench.core.status import NodeStatus, view_of
 from bench.core.timeline import KeysExposed, Record, ReplicasExcluded, Timeline, ViewsPolled
 from faults import locks
+
+MAX_OWN_OPERATIONS = 3
 
 
 class Recorder(Protocol):
@@ -82,6 +85,8 @@ class ClusterState:
         self.secrets = self.recorder.secrets if self.recorder else Secrets()
         """The secrets to hide wherever a node or an application is quoted."""
         self.history = History(self.recorder.add_to_history if self.recorder else None, self.secrets.hide)
+        self.own_operations = deque[Operation](maxlen=MAX_OWN_OPERATIONS)
+        """The last operations of `Cluster.client`, as opposed to those of background clients."""
         self.timeline = Timeline(self.clock)
         if self.recorder:
             self.timeline.listeners.append(self.recorder.add_to_timeline)

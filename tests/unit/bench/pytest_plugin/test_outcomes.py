@@ -215,3 +215,20 @@ def test_second(shared_cluster): shared_cluster.pause("n2"); shared_cluster.put(
     assert "was killed" not in second
     assert "paused" in second
     assert "put price = 10: ok" in second
+
+
+def test_a_failed_assertion_shows_the_last_requests_of_the_test(pytester: pytest.Pytester) -> None:
+    tests = """
+def test_it(cluster):
+    for number in range(10):
+        cluster.put(f"early-{number}", "1")
+    with cluster.run_clients():
+        write = cluster.client(cluster.wait_for_leader()).put("price", "11")
+        cluster.wait_for_writes(20)
+        assert not write.ok
+"""
+    result = run(pytester, tests)
+    result.stdout.fnmatch_lines(["events before the failure*", "* client * to n?: put price = 11: ok*"])
+    result.stdout.no_fnmatch_line("*put early-0 =*")
+    (report,) = pytester.path.rglob("report.html")
+    assert "put price = 11: ok" in report.read_text()
