@@ -63,8 +63,7 @@ def check_command(
 
     RUN is an ID from `runs`, a run's folder, or `last`. The default is the running cluster, or else `last`.
 
-    FILE is Jepsen's EDN or JSON, or the history.jsonl of a run. Except for list-append, it may also be
-    Jepsen's log or Porcupine's key-value text.
+    FILE is Jepsen's EDN, JSON, history.txt or log, Porcupine's key-value text, or the history.jsonl of a run.
     """
     is_file = run is not None and _is_file(run)
     if not is_file:

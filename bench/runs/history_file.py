@@ -40,6 +40,8 @@ def check_calls(calls: list[Call], model: Model, seconds: float) -> tuple[Verdic
     if result.verdict is Verdict.ERROR and not all(map(model.supports, calls)):
         suitable = " or ".join(name for name, other in MODELS.items() if all(map(other.supports, calls)))
         advice = f"use the model {suitable}" if suitable else "no built-in model supports this history"
+        if any(call.function == "txn" for call in calls):
+            advice = "for transactions, pass --model list-append --isolation LEVEL"
         result = LinearizabilityResult(Verdict.ERROR, f"{result.reason}: {advice}")
     found = result.counterexample
     details = found.lines(describe_call) if found else dict.fromkeys(map(describe_call, result.involved))

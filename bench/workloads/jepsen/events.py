@@ -1,10 +1,11 @@
-"""The events of Jepsen's histories: EDN or JSON, as one map after another or as one list of them."""
+"""The events of Jepsen's histories: EDN or JSON, as one map after another or as one list of them, or a log."""
 
 import itertools
 import json
 import math
+import operator
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Generic, Literal, TypeVar
 
 import msgspec
@@ -22,6 +23,11 @@ Numbered = Iterable[tuple[int, Any]]
 Value = TypeVar("Value")
 BLOCK_CHARS = 1 << 16
 """A history is converted in blocks of about this size, so that no copy of the whole text is needed."""
+MAX_QUOTED_CHARS = 60
+_EDN_OR_JSON = re.compile(r"\s*[\[({#;^]")
+"""The start of a collection, a tag, a comment or metadata."""
+_LOGGED = re.compile(r"(?:^|\bjepsen\.(?:util|print)(?: -|:)? )(\d{1,18}\s+:.*)")
+_LOG_EVENT = re.compile(r"(\d+)\s+:(invoke|ok|fail|info)\s+:([\w./*+!?-]+)\s+(.+)")
 _SEPARATORS = re.compile(r"[\s,]*")
 _PLAIN_STRINGS = re.compile(r'(?:[^"]++|"[-\w]*")*+')
 
@@ -44,10 +50,34 @@ class JepsenEvent(msgspec.Struct, Generic[Value], rename={"version": "modify-ind
 
 
 def parse(source: str, decoder: msgspec.json.Decoder[Any]) -> Numbered:
-    """Yield (line number, entry) for each entry of an EDN or JSON history. Raises UserError for a syntax error.
+    """Yield (line number, entry) for each entry of EDN, JSON or Jepsen's log. Raises UserError for a syntax error.
 
     `decoder` is a fast path that turns simple lines into `JepsenEvent`s. Other entries are yielded as maps.
     """
+    is_log = _EDN_OR_JSON.match(source) is None and source.strip()
+    return _log_events(source) if is_log else _map_events(source, decoder)
+
+
+def _log_events(source: str) -> Numbered:
+    matches = ((number, _LOGGED.search(line)) for number, line in enumerate(source.split("\n"), 1))
+    logged = [(number, match[1]) for number, match in matches if match]
+    if not logged and re.search(r"\bjepsen\.\w|:nemesis\s", source):
+        raise UserError("the log has no operations of clients; if the test ran any, check its history.edn")
+    if not logged:
+        raise error_at_line(1, "this is neither EDN nor a line of Jepsen's log, and the file has no operations")
+    for number, line in logged:
+        match = _LOG_EVENT.match(line)
+        if match is None:
+            raise error_at_line(number, f"not an event: {line}")
+        process, kind, function, rest = match.groups()
+        # An error message can follow the value, or replace it if the call did not succeed.
+        value = None
+        if kind in ("invoke", "ok"):
+            _, value = next(parse_edn([(number, rest)]), (number, None))
+        yield number, {"type": kind, "process": int(process), "f": function, "value": value}
+
+
+def _map_events(source: str, decoder: msgspec.json.Decoder[Any]) -> Numbered:
     if in_list := re.fullmatch(r"(\s*)[\[(](.*[}\s,])[\])]\s*", source, re.DOTALL):
         source = in_list[1] + in_list[2]
     is_json = re.match(r'[\s\[]*\{\s*"', source) is not None
@@ -125,6 +155,21 @@ def plain(value: Any) -> Any:
     return [plain(item) for item in value] if isinstance(value, tuple) else value
 
 
+def quoted(value: Any, start: int = 0) -> str:
+    """Return the value as EDN for an error message, shortened to the part from the character `start` on."""
+    whole = text(value)
+    end = start + MAX_QUOTED_CHARS
+    return f"{'...' if start else ''}{whole[start:end]}{'...' if end < len(whole) else ''}"
+
+
+def contrast(first: Any, second: Any) -> tuple[str, str]:
+    """Return two values as `quoted` does, with the part of long ones in which they begin to differ."""
+    are_equal = map(operator.eq, text(first), text(second))
+    common = sum(itertools.takewhile(bool, are_equal))
+    start = 0 if common < MAX_QUOTED_CHARS * 3 // 4 else common - MAX_QUOTED_CHARS // 2
+    return quoted(first, start), quoted(second, start)
+
+
 def client_events(maps: Numbered, convert: Callable[[Any], Any]) -> Iterator[JepsenEvent[Any]]:
     """Yield the entries from `parse` as events, except the nemesis's. `convert` decodes a map's `:value`.
 
@@ -149,7 +194,10 @@ def _as_event(line: int, fields: Any, convert: Callable[[Any], Any]) -> JepsenEv
     if isinstance(fields, Map):
         named = ((str(plain(name)), item) for name, item in fields.items())
         fields = {name: item if name in ("value", "key") else plain(item) for name, item in named}
-    if isinstance(fields, dict) and fields.get("process") in NEMESIS:
+    if not isinstance(fields, Mapping):
+        expected = "a map such as {:process 0 :type :invoke :f :read}"
+        raise error_at_line(line, f"not an operation: expected {expected}, got {quoted(fields)}")
+    if fields.get("process") in NEMESIS:
         return None
     try:
         event: JepsenEvent[Any] = msgspec.convert(fields, JepsenEvent)
@@ -179,6 +227,8 @@ def pairs(events: Iterable[JepsenEvent[Any]]) -> Iterator[tuple[JepsenEvent[Any]
             yield pending.pop(event.process), event
         elif event.type != "info" or isinstance(event.process, int):  # Otherwise a nemesis by another name.
             why = f"must complete its call of line {start.line}" if start else "has no call to complete"
+            if start and event.type != "invoke":
+                why += f" with the same :f: it invoked {start.f}, but completed {event.f}"
             advice = "; give each event a :process" if event.process is None else ""
             raise error_at_line(event.line, f"process {text(event.process)} {why}{advice}")
     for start in pending.values():

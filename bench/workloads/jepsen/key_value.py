@@ -29,10 +29,10 @@ from typing import Any, TypeGuard
 
 import msgspec
 
-from bench.checkers.edn import Boolean, Map, Symbol, from_json, parse_edn, text
+from bench.checkers.edn import Boolean, Map, Symbol, from_json, text
 from bench.checkers.linearizability.models import READS, Call
 from bench.core import history
-from bench.workloads.jepsen.events import REFUSED_KEY, JepsenEvent, Numbered, client_events, pairs, parse
+from bench.workloads.jepsen.events import REFUSED_KEY, JepsenEvent, client_events, contrast, pairs, parse
 from bench.workloads.key_value.linearizability import MODELS, calls_of
 from bench.workloads.key_value.model import BATCHES, READS_OF_KEYS
 from bench.workloads.key_value.requests import REQUEST_TYPES, Item
@@ -40,6 +40,8 @@ from faults.errors import UserError, error_at_line
 
 MAX_CLOCK_LAG_NS = 10**9
 """How far `:time` may go backwards. A Jepsen client can pause between reading the clock and writing the event."""
+MAX_TIME_NS = 1e30
+"""Beyond any clock, and far from overflowing a float."""
 WRITES = frozenset().union(*(model.operations for model in MODELS.values())) - set(READS_OF_KEYS)
 """Operations whose `:ok` event repeats the argument in `:value`. For all others, `:value` is the result."""
 
@@ -53,8 +55,6 @@ _DECODER = msgspec.json.Decoder(list[JepsenEvent[int | str | tuple[int | tuple[i
 """The usual events. A string inside a vector might have been a keyword, so that needs the exact parser."""
 _SIMPLE_TYPES = frozenset((int, str, bool, type(None)))
 _STORED_RUN = re.compile(r'\s*\{.*"event": ?"(invoked|completed)"')
-_EDN_OR_JSON = re.compile(r"\s*[\[({#;^]")
-"""The start of a collection, a tag, a comment or metadata."""
 
 
 def read(lines: Iterable[str], own_functions: bool = False) -> list[Call]:
@@ -79,8 +79,7 @@ def readings(source: str, own_functions: bool = False) -> list[list[Call]]:
     if _STORED_RUN.match(source):
         stored_lines = source.strip().encode(errors="replace").splitlines()
         return [_by_invocation(calls_of(history.parse_lines(stored_lines, REQUEST_TYPES)))]
-    maps = parse(source, _DECODER) if _EDN_OR_JSON.match(source) else _log_events(enumerate(source.split("\n"), 1))
-    paired = list(pairs(_normalized(client_events(maps, from_json))))
+    paired = list(pairs(_normalized(client_events(parse(source, _DECODER), from_json))))
     return [_calls(reading, own_functions) for reading in _readings_of_keys(paired)]
 
 
@@ -89,26 +88,6 @@ def _by_invocation(calls: Iterable[Call]) -> list[Call]:
 
 
 # From lines to events
-
-_LOGGED = re.compile(r"(?:^|\bjepsen\.(?:util|print)(?: -|:)? )(\d{1,18}\s+:.*)")
-_LOG_EVENT = re.compile(r"(\d+)\s+:(invoke|ok|fail|info)\s+:([\w./*+!?-]+)\s+(.+)")
-
-
-def _log_events(lines: Numbered) -> Numbered:
-    matches = ((number, _LOGGED.search(line)) for number, line in lines)
-    logged = [(number, match[1]) for number, match in matches if match]
-    if not logged:
-        raise error_at_line(1, "this is neither EDN nor a line of Jepsen's log")
-    for number, line in logged:
-        match = _LOG_EVENT.match(line)
-        if match is None:
-            raise error_at_line(number, f"not an event: {line}")
-        process, kind, function, rest = match.groups()
-        # An error message can follow the value, or replace it if the call did not succeed.
-        value = None
-        if kind in ("invoke", "ok"):
-            _, value = next(parse_edn([(number, rest)]), (number, None))
-        yield number, {"type": kind, "process": int(process), "f": function, "value": value}
 
 
 def _normalized(events: Iterable[JepsenEvent[Any]]) -> Iterator[JepsenEvent[Any]]:
@@ -122,6 +101,12 @@ def _normalized(events: Iterable[JepsenEvent[Any]]) -> Iterator[JepsenEvent[Any]
     for event in events:
         if event.time is None or event.time == -1:
             now_s += 1
+        elif not -MAX_TIME_NS < event.time < MAX_TIME_NS:  # Also NaN.
+            if event.type != "info":  # An `:info` may say in this way that its call never completed.
+                raise error_at_line(
+                    event.line, f"the :time {event.time} is out of range; give nanoseconds, or leave it out"
+                )
+            now_s = math.nextafter(now_s, math.inf)
         else:
             lag_ns = latest_ns - event.time
             if event.index in (None, -1) and lag_ns > MAX_CLOCK_LAG_NS:
@@ -251,7 +236,12 @@ def _call(start: JepsenEvent[Any], end: JepsenEvent[Any], is_own: bool) -> Call:
     has_other_key = end.key not in (None, start.key)
     has_other_value = is_write and end.value not in (None, start.value)
     if end.type == "ok" and (has_other_key or has_other_value):
-        raise error_at_line(end.line, f"process {text(end.process)} must complete its call of line {start.line}")
+        invoked, completed = contrast(start.key, end.key) if has_other_key else contrast(start.value, end.value)
+        problem = f"process {text(end.process)} must complete its call of line {start.line}"
+        field = "key" if has_other_key else "value"
+        raise error_at_line(
+            end.line, f"{problem} with the same {field}: it invoked {invoked}, but completed {completed}"
+        )
     argument = None if is_read else _argument(start)
     response = end.value if known and not is_write else None
     if is_own and isinstance(response, Boolean):

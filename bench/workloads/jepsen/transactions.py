@@ -6,9 +6,10 @@ from typing import Any
 
 import msgspec
 
+from bench.checkers.edn import Symbol
 from bench.core.history import parse_lines
 from bench.core.operations import Outcome
-from bench.workloads.jepsen.events import JepsenEvent, client_events, pairs, parse, plain
+from bench.workloads.jepsen.events import JepsenEvent, client_events, contrast, pairs, parse, plain, quoted
 from bench.workloads.transactions.checker import (
     Atom,
     IsolationResult,
@@ -27,7 +28,7 @@ _DECODER = msgspec.json.Decoder(list[JepsenEvent[MicroOperations]])
 def check_history(history: str | Iterable[Mapping[str, Any]], isolation: str) -> IsolationResult:
     """Check a list-append history at an isolation level. Raises UserError for a malformed history or level.
 
-    The history is the text of Jepsen's EDN or JSON, or its operations in order, which then count as one line each:
+    The history is the text of Jepsen's EDN, JSON or log, or its operations in order, which count as one line each:
     ``{"process": 0, "type": "ok", "value": [["append", "x", 2], ["r", "x", [1, 2]]]}``.
     """
     if isinstance(history, str) and history.startswith('{"event":'):  # The history.jsonl of a run.
@@ -47,13 +48,27 @@ def transactions_of(history: str | Iterable[Mapping[str, Any]]) -> Iterator[Tran
         if steps is None:
             raise error_at_line(end.line, "the operation has no value; expected steps such as [[:append 1 2]]")
         if start.value is not None and _without_results(start.value) != _without_results(steps):
-            raise error_at_line(end.line, f"the steps differ from those invoked in line {start.line}")
+            problem = f"the steps differ from those invoked in line {start.line}"
+            invoked_steps, completed_steps = contrast(_as_invoked(start.value), _as_invoked(steps))
+            raise error_at_line(end.line, f"{problem}: it invoked {invoked_steps}, but completed {completed_steps}")
         invoked = start.at if has_invocations else -math.inf
         yield Transaction(steps, OUTCOMES[end.type], invoked, end.at, end.line, end.process)
 
 
 def _as_steps(value: Any) -> MicroOperations | None:
-    return None if value is None else msgspec.convert(plain(value), MicroOperations)
+    try:
+        return None if value is None else msgspec.convert(plain(value), MicroOperations)
+    except msgspec.ValidationError:
+        expected = "steps such as [[:append 1 2] [:r 1 [2]]]"
+        raise msgspec.ValidationError(f"expected {expected}, got {quoted(value)}") from None
+
+
+def _as_invoked(steps: MicroOperations) -> list[tuple[object, ...]]:
+    """Return the steps as the vectors of an invocation in EDN, whose reads have no result."""
+    return [
+        (Symbol(":append"), step.key, step.element) if isinstance(step, MicroAppend) else (Symbol(":r"), step.key, None)
+        for step in steps
+    ]
 
 
 def _without_results(steps: MicroOperations) -> list[MicroAppend | Atom]:

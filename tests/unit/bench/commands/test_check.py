@@ -206,6 +206,66 @@ def test_transactions_on_registers_are_refused_by_name(model: str, history: str)
     assert "Elle's rw-register" in check(history, model)
 
 
+LIST_APPEND = "list-append --isolation strict-serializable"
+
+
+@pytest.mark.parametrize("prefix", ["", "2026-01-05 10:00:00,123{GMT}\tINFO\t[jepsen worker 0] jepsen.util: "])
+@pytest.mark.parametrize(("elements", "verdict"), [("[1]", "VALID"), ("nil", "INVALID"), ("[1 2]", "INVALID")])
+def test_transactions_can_be_in_a_text_or_a_log(prefix: str, elements: str, verdict: str) -> None:
+    lines = [
+        "0\t:invoke\t:txn\t[[:append 3 1]]",
+        "0\t:ok\t:txn\t[[:append 3 1]]",
+        ":nemesis\t:info\t:kill\tnil",
+        "1\t:invoke\t:txn\t[[:append 3 2]]",
+        "1\t:fail\t:txn\t[[:append 3 2]]\t:conflict",
+        "2\t:invoke\t:txn\t[[:r 3 nil]]",
+        f"2\t:ok\t:txn\t[[:r 3 {elements}]]",
+    ]
+    history = "".join(f"{prefix}{line}\n" for line in lines)
+    assert check(history, LIST_APPEND).startswith(verdict)
+    assert "--model list-append" in check(history, "kv")
+
+
+@pytest.mark.parametrize(
+    ("history", "model", "expected"),
+    [
+        ("INFO [main] jepsen.core - Running test\n", "kv", "the log has no operations"),
+        (":nemesis\t:info\t:kill\tnil\n", LIST_APPEND, "the log has no operations"),
+        ("the server has started\n", "kv", "the file has no operations"),
+        (call("write", '"Apple"', '"apple"'), "kv", 'same value: it invoked "Apple", but completed "apple"'),
+        (call("write", "1 :key 1", '1 :key "1"'), "kv", 'same key: it invoked 1, but completed "1"'),
+        (call("write", f'"{"x" * 999}a"', f'"{"x" * 999}b"'), "kv", f'xa", but completed ...{"x" * 30}b"'),
+        (call("write", 1).replace(":ok :f :write", ":ok :f :read"), "kv", "it invoked write, but completed read"),
+        (call("txn", "[[:append 1 2]]", "[[:r 1 [2]]]"), LIST_APPEND, "[[:append 1 2]], but completed [[:r 1 nil]]"),
+        (call("write", 4), LIST_APPEND, "expected steps such as [[:append 1 2] [:r 1 [2]]], got 4"),
+    ],
+    ids=["log", "nemesis", "prose", "value", "key", "long value", "function", "steps", "no steps"],
+)
+def test_a_refusal_says_what_the_file_has(history: str, model: str, expected: str) -> None:
+    assert expected in check(history, model)
+
+
+def timed_write(invoked: str, completed: str, end: str = "ok") -> str:
+    events = ("invoke", invoked), (end, completed)
+    return "".join(
+        f'{{"type": "{kind}", "process": 0, "f": "write", "value": 1, "time": {at}}}\n' for kind, at in events
+    )
+
+
+@pytest.mark.parametrize("options", ["", "--to jepsen"])
+@pytest.mark.parametrize("time", ["Infinity", "-Infinity", "NaN", "1e999", "1.79e308"])
+def test_a_time_must_be_finite(time: str, options: str) -> None:
+    for line, history in enumerate([timed_write(time, "5"), timed_write("5", time)], 1):
+        Path("history").write_text(history)
+        output = CliRunner().invoke(cli, f"check history {options}").output
+        assert output.startswith(f"bench: history: line {line}: the :time")
+
+
+def test_a_call_of_unknown_outcome_may_end_at_infinity() -> None:
+    read = timed_write("6", "7").replace("write", "read").replace('"process": 0', '"process": 1')
+    assert check(timed_write("5", "Infinity", "info") + read, "register").startswith("VALID")
+
+
 # Independent keys
 
 KEYED_WRITES = call("write", "[7 3]") + call("write", "[8 5]")

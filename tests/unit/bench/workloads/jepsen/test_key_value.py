@@ -281,7 +281,7 @@ MALFORMED: dict[str, tuple[str, str]] = {
     "cut off in a text": ('{:process 0, :value "abc', "line 1: invalid string"),
     "closed too often": (f"{INVOKE}}}", "line 1: unexpected }"),
     "closed by another": ("[{:process 0]", "line 1: unexpected ]"),
-    "no map": ("[1 2 3]", "line 1: not an operation: Expected `object`"),
+    "no map": ("[1 2 3]", "line 1: not an operation: expected a map such as .*, got .*1"),
     "no event": ("{:a 1}", "line 1: not an operation: .* field `type`"),
     "no function": ("{:type :invoke}", "line 1: the operation has no :f"),
     "concurrent without a process": ("{:type :invoke :f :read}\n" * 2, "line 2: .* give each event a :process"),

@@ -262,7 +262,7 @@ def test_check_reads_edn_and_json(tmp_path: Path, text: str) -> None:
         (EDN.replace(":invoke, :process 1", ":invoke, :process 0"), "line 2: process 0 must complete"),
         (EDN.replace(":append :x", ':append "y"'), "line 5: a second append 1 to y"),
         ("\n".join(map(json.dumps, SKEW))[:-1], "line 4: not JSON"),
-        ("hello", "line 1: not an operation"),
+        ("hello", "line 1: this is neither EDN"),
     ],
 )
 def test_a_malformed_history_is_one_line_with_its_place(tmp_path: Path, text: str, error: str) -> None:
