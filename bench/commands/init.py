@@ -10,6 +10,7 @@ import jinja2
 
 from bench import PROGRAM
 from bench.systems.config.json_schema import json_schema
+from bench.systems.spec import CONFIG_SUFFIX
 from faults.errors import UserError
 from faults.host import host
 from faults.phrases import listed
@@ -29,7 +30,7 @@ def init_command(name: str, has_client: bool, no_data: bool) -> None:
 
     NAME is the name of the system, and may begin with a folder. It is mydb by default. No file is overwritten.
     """
-    path = Path(name.removesuffix(".toml"))
+    path = Path(CONFIG_SUFFIX.sub("", name))
     if not NAME.fullmatch(path.name):
         raise UserError(f"invalid name {name!r}: it becomes the name of files; use letters, digits, - and _")
     module = path.name.replace("-", "_")

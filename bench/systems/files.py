@@ -15,7 +15,7 @@ def with_referenced_files(first: Path) -> list[Path]:
     folder = first.parent
     files = [first]
     for source in files:  # The list grows during the loop.
-        if source.suffix in SOURCES:
+        if source.suffix.lower() in SOURCES:
             # Few words name a file, and a Path for each would be slow. Path.is_file also raises for a long name.
             paths = (f"{folder}/{name}" for name in _possible_file_names(source))
             mentioned = set(map(Path, filter(os.path.isfile, paths)))

@@ -41,6 +41,7 @@ RELEASE = r"[0-9]+(\.[0-9]+){1,3}(-?(alpha|beta|rc|RC)\.?[0-9]+)?"
 """A published version. It excludes Go's pseudo-versions, which can name a commit of anybody's fork."""
 PLAIN_OPTION = "[a-z_]+=[a-z0-9]+(-[a-z0-9]+)*"
 """An option whose value is a single word, and so cannot inject anything into a command line or a file."""
+CONFIG_SUFFIX = re.compile(r"\.toml$", re.IGNORECASE)
 
 _definitions: dict[SystemSpec, SystemDefinition] = {}
 
@@ -112,7 +113,9 @@ class SystemSpec:
     def config_file(self) -> Path | None:
         """The TOML file that describes the system, if it has one."""
         path = Path(self.source) if self.is_path else SHIPPED.get(self.source)
-        return path if path is None or path.suffix == ".toml" else path / "system.toml"
+        if path is None or (CONFIG_SUFFIX.search(path.name) and not os.path.isdir(path)):  # noqa: PTH112  See `_source_of`.
+            return path
+        return path / "system.toml"
 
     def title(self, version: str = "") -> str:
         """Return a display name without paths, such as "etcd 3.4.23 (reads=serializable)" or "mydb".
@@ -120,7 +123,7 @@ class SystemSpec:
         `version`, if given, is shown instead of the first version number in the spec.
         """
         first, *others = self.versions
-        words = [Path(self.source.removesuffix("/system.toml")).name.removesuffix(".toml")]
+        words = [CONFIG_SUFFIX.sub("", Path(self.source.removesuffix("/system.toml")).name)]
         words.append(version or next((word for word in self.variants[0] if re.fullmatch(RELEASE, word)), ""))
         options = [f"{name}={Path(value).name}" for name, value in first.options.items()]
         if any(word.startswith((NODE_ARGUMENTS, NODE_CONFIG)) for word in self.variants[0]):
@@ -214,7 +217,9 @@ def _source_of(text: str) -> str:
 def _is_path(source: str) -> bool:
     if source in (COMMAND, *NAMES):
         return False
-    return "/" in source or source.endswith(".toml") or os.path.exists(Path(source, "system.toml"))  # noqa: PTH110
+    if "/" in source or CONFIG_SUFFIX.search(source):
+        return True
+    return os.path.exists(Path(source, "system.toml"))  # noqa: PTH110
 
 
 def _with_program_at(locate: Callable[[Path], Path], words: tuple[str, ...]) -> tuple[str, ...]:

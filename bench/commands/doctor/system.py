@@ -21,7 +21,7 @@ from bench.runs.folders import runs_folder
 from bench.runs.result import Run
 from bench.search.changes import config_changes, measured_failovers_s, settings_changes, snapshots_seen
 from bench.search.settings_probe import probe_settings
-from bench.systems.spec import SHIPPED, SystemSpec
+from bench.systems.spec import CONFIG_SUFFIX, SHIPPED, SystemSpec
 from bench.verdicts.revision import DATA_NOT_CHECKED
 from faults.errors import printable
 
@@ -150,7 +150,7 @@ def _relative(text: str) -> str:
 
     def shorten(path: re.Match[str]) -> str:
         # Without a slash, a program after "@" would name a release, and a folder might name a shipped system.
-        is_clear = os.sep in path[1] or path[1].endswith(".toml") or ".toml:" in path[1]
+        is_clear = os.sep in path[1] or CONFIG_SUFFIX.search(path[1].partition(":")[0])
         return path[1] if is_clear else f".{os.sep}{path[1]}"
 
     # The nodes get an option's value as it is, and may run in another folder.

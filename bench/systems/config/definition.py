@@ -426,6 +426,8 @@ def load(version: SystemSpec) -> Definition:
     if JOINT.search(version.source) and not (file and file.exists()):
         right = JOINT.sub("@", str(version))
         raise UserError(f"there is no system {str(version)!r}: an option follows after @; write {right}")
+    if file and os.path.isfile(file.parent):  # noqa: PTH113  Path.is_file raises for a name that is too long.
+        raise UserError(f"{file.parent} is not a system config; name a *.toml file, or a folder with a system.toml")
     if file:
         config = reading.read(file)
         check_spelling(version, config.options)

@@ -11,6 +11,7 @@ import pytest
 
 from bench.search.changes import config_changes
 from bench.systems.spec import SystemSpec
+from faults.errors import UserError
 
 CONFIG = 'command = "{command}"\nclient = "client.py"\noptions = {{ sync = "yes" }}'
 CLIENT = """
@@ -46,6 +47,27 @@ def test_a_name_is_written_as_it_was_typed(text: str, source: str, versions: int
     assert str(system) == text
     assert system.source == source
     assert len(system.versions) == versions
+
+
+@pytest.mark.parametrize("name", ["MYDB.TOML", "./MYDB.Toml"])
+def test_the_extension_of_a_config_may_have_capitals(
+    name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(describe(tmp_path).source)
+    Path("system.toml").rename(name)
+    system = SystemSpec.parse(name)
+    assert system.config_file == Path(name)
+    assert system.title() == "MYDB"
+    before = system.digest()
+    Path("client.py").write_text(f"{CLIENT}# changed")
+    assert system.digest() != before
+
+
+def test_a_folder_is_no_config_and_a_file_no_folder(tmp_path: Path) -> None:
+    assert describe(tmp_path / "DB.TOML").config_file == tmp_path / "DB.TOML" / "system.toml"
+    (tmp_path / "mydb.conf").touch()
+    with pytest.raises(UserError, match=r"mydb\.conf is not a system config"):
+        SystemSpec.parse(str(tmp_path / "mydb.conf")).digest()
 
 
 def test_the_client_file_runs_once_and_only_for_its_functions(tmp_path: Path) -> None:
