@@ -1,6 +1,7 @@
 """The `down` command."""
 
 import os
+import shutil
 import sys
 
 import click
@@ -10,11 +11,16 @@ from bench.commands.common.options import cluster_command, refuse
 from bench.control import registry
 from bench.control.lifecycle import stop_cluster
 from bench.control.registry import name_suffix
+from bench.core.files import MIB
 from bench.report.console import console, print_lines
 from bench.report.terminal import interactive_result, storage_summary
 from bench.runs import interactive, store
 from bench.runs.manifest import RunKind
+from bench.runs.store import RunState
 from faults.errors import UserError
+
+FULL_DISK_BYTES = MIB
+"""A disk with less free space counts as full. The nodes' exits can free a little."""
 
 
 @cluster_command("down --name other")
@@ -52,6 +58,17 @@ def _stop(name: str, options: str) -> store.StoredRun:
     click.echo(f"stopped the cluster {name}: {', '.join([*ended, 'Toxiproxy'])}")
     if run.manifest.kind is RunKind.UP:
         run = store.read(run.folder)
-        print_lines(console(), "\n".join(interactive_result(run)))
+        lines = _describe_abort(run) if run.state is RunState.ABORTED else interactive_result(run)
+        print_lines(console(), "\n".join(lines))
     click.echo(storage_summary(run))
     return run
+
+
+def _describe_abort(run: store.StoredRun) -> list[str]:
+    """Return why a stopped cluster's run has no result, and the command that checks its evidence."""
+    problem = "the run has no result, and may lack its last events"
+    if shutil.disk_usage(run.folder).free < FULL_DISK_BYTES:
+        why = "its disk is full; make room, and then check what was recorded:"
+    else:
+        why = "the cluster's process ended before it could store one; to check what was recorded:"
+    return [f"{problem}: {why}", f"  {PROGRAM} check {run.id}"]

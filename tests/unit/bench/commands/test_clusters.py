@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner, Result
@@ -139,6 +140,19 @@ def test_down_exits_with_the_status_of_the_worst_violation_that_it_prints(
     result = bench("down", "--all") if len(names) > 1 else bench("down", "--name", *names)
     assert result.output.count("stopped the cluster") == len(names)
     assert result.exit_code == status
+
+
+@pytest.mark.parametrize(("free_bytes", "why"), [(4096, "its disk is full"), (10**9, "process ended before")])
+def test_down_says_why_a_run_has_no_result(
+    free_bytes: int, why: str, runs: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with Recording(runs, Manifest(kind=RunKind.UP, name="up", backend="live", plan=plan(1))) as unfinished:
+        monkeypatch.setattr(down, "stop_cluster", lambda name, by: (unfinished.stored, ["n1"]))
+    monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=free_bytes))
+    output = bench("down").output
+    assert why in output
+    assert "large" not in output
+    assert f"check {unfinished.stored.id}" in output
 
 
 HOLDER = """
