@@ -20,7 +20,7 @@ from bench.core.analysis.periods import after_awake
 from bench.core.checker import Checker, Final, Reads, Scope
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
-from bench.core.text.phrases import short
+from bench.core.text.phrases import short, time_span
 from bench.core.verdict import Anomaly, CheckResult, Remedy, Verdict, passed
 from bench.core.workload import OpGenerator, Workload
 from faults.phrases import counted, some_of, times
@@ -256,7 +256,7 @@ def no_message_is_lost(evidence: Evidence) -> CheckResult:
 
 
 def _may_have_taken(unknown: Sequence[Operation]) -> str:
-    spans = some_of([f"{op.node} from {op.invoked_s:.4f} to {op.completed_s:.4f}" for op in unknown])
+    spans = some_of([f"{op.node} {time_span(op.invoked_s, op.completed_s)}" for op in unknown])
     return f"{counted(len(unknown), 'dequeue')} of unknown outcome may have taken one each: {spans}"
 
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from bench.checkers.traces.clocks import drift_bounded_until_s
 from bench.core.evidence import Evidence, TraceRecord
+from bench.core.text.phrases import time_span
 from bench.core.timeline import Killed
 from bench.core.verdict import CheckResult, Verdict
 from faults.phrases import counted
@@ -24,7 +25,7 @@ class Leadership:
     term: int
 
     def __str__(self) -> str:
-        return f"{self.node} in term {self.term} from {self.since_s:.4f} to {self.until_s:.4f}"
+        return f"{self.node} in term {self.term} {time_span(self.since_s, self.until_s)}"
 
 
 def leaderships(evidence: Evidence) -> Iterator[Leadership]:

@@ -76,6 +76,11 @@ def without_middle(text: str, limit: int) -> str:
     return beginning + text[len(beginning) - limit :]
 
 
+def time_span(since_s: float, until_s: float) -> str:
+    """Return "from 1.0000 to 2.5000", or "from 1.0000 on" for a period that never ended."""
+    return f"from {since_s:.4f} on" if math.isinf(until_s) else f"from {since_s:.4f} to {until_s:.4f}"
+
+
 def xml_safe(text: str) -> str:
     """Replace characters that XML does not allow with Python escapes."""
     return NOT_IN_XML.sub(lambda match: match[0].encode("unicode_escape").decode(), text)

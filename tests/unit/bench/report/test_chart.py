@@ -86,6 +86,12 @@ def faults_of(result: Chart, name: str) -> list[list[tuple[float, float, str]]]:
     return [[(span.from_s, span.to_s, span.label) for span in row] for row in lane.faults]
 
 
+def test_an_operation_in_flight_has_no_end_in_its_tooltip() -> None:
+    picture = drawn(chart(ScenarioEnded(8.0), history=(put(1.0, Response(Outcome.UNKNOWN), took_s=math.inf),)))
+    assert "from 1.0000 on" in picture
+    assert "to inf" not in picture
+
+
 # Nodes and links
 
 LED = record(0.0, "start", term=1), record(1.0, "role", term=2, role="Leader")

@@ -39,6 +39,7 @@ def unknown(at_s: float) -> Operation:
     return operation(at_s, Dequeue(), LOST, "n3")
 
 
+IN_FLIGHT = Operation(9, "n3", Dequeue(), LOST, 2, float("inf"))
 DRAINED = (got(10, None), got(30, None))
 
 
@@ -53,6 +54,7 @@ DRAINED = (got(10, None), got(30, None))
         ([sent(1, "a", LOST), *DRAINED], "UNKNOWN", "no enqueue was acknowledged"),
         ([sent(1, "a"), unknown(2), *DRAINED], "VALID", "may have taken one each: n3 from 2.0000 to 2.1000"),
         ([sent(1, "a"), unknown(2)], "UNKNOWN", "not drained"),
+        ([sent(1, "a"), *DRAINED, IN_FLIGHT], "VALID", "n3 from 2.0000 on"),
         ([sent(1, "a"), operation(2, Dequeue(), REFUSED), *DRAINED], "INVALID", "1 of 1 acknowledged"),
         ([sent(1, "a"), sent(2, "b"), unknown(3), *DRAINED], "INVALID", "only 1 dequeue of unknown outcome"),
         ([sent(1, "a"), unknown(2), sent(3, "b"), unknown(4), *DRAINED], "VALID", "2 dequeues of unknown outcome"),

@@ -82,7 +82,11 @@ def test_overlapping_leaders_of_different_terms_are_detected() -> None:
         ([*leads(1, 2), role(3.212, "Follower", 2)], leads(3, 3), "for 212 ms: n1 in term 2"),
         (leads(1, 2), [*leads(3, 3), role(3.05, "Follower", 3)], "for 50 ms: n1 in term 2"),
         ([*leads(1, 2), role(3.00002, "Follower", 2)], leads(3, 3), "for less than 1 ms: n1 in term 2"),
-        (leads(1, 2, None), leads(3, 3, None), "until the end: n1 in term 2"),
+        (
+            leads(1, 2, None),
+            leads(3, 3, None),
+            "until the end: n1 in term 2 from 1.0000 on; n2 in term 3 from 3.0000 on",
+        ),
     ],
 )
 def test_result_reports_the_length_of_the_overlap(
