@@ -15,8 +15,6 @@ from bench.core.timeline import ScenarioEnded, Started
 
 MAX_LISTED = 4
 """More consecutive operations than this become one summary, unless their client sent at most this many in all."""
-LOG_LINES = 2000
-"""The most lines that `log` returns. It keeps the last ones, since a violation ends a simulated run."""
 
 
 class _Row(NamedTuple):
@@ -65,11 +63,11 @@ def _rows(evidence: Evidence) -> list[_Row]:
 
 
 def log(evidence: Evidence, logged: Iterable[Event]) -> list[str]:
-    """Return the last `LOG_LINES` of a simulated run's log: faults, state transitions and the `logged` events."""
+    """Return a simulated run's whole log: faults, state transitions and the `logged` events."""
     kinds = {record["event"] for trace in evidence.traces.values() for record in trace} - {"applied", "lease"}
     events = sorted([*_events(evidence, *kinds), *logged], key=lambda event: round(event.at_s, DECIMALS))
     per_node = [event._replace(who=(node,)) for event in events for node in event.who]  # A log line has one node.
-    return [_line(event) for event in per_node[-LOG_LINES:]]
+    return [_line(event) for event in per_node]
 
 
 def line(operation: Operation) -> str:

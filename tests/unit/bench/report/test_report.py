@@ -66,6 +66,22 @@ def test_show_begins_with_the_failure_and_omits_checks_that_did_not_apply(runs: 
     assert "no fault was injected" not in output + page_of(run.folder)
 
 
+def test_a_long_simulated_run_has_the_log_of_its_violation_and_says_what_the_report_lacks(
+    runs: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def many_writes(cluster: Cluster) -> None:
+        for number in range(800):
+            cluster.put("key", str(number))
+
+    monkeypatch.setattr("bench.report.log_panel.MAX_LINES", 100)
+    run = run_three_nodes(runs, many_writes, checks=(lambda _: CheckResult("early", Verdict.INVALID, "wrong", 0.01),))
+    log = list(run.stored.log_lines())
+    assert len(log) > 2400
+    assert any("became Candidate" in line for line in log)
+    assert "\tlog\tbecame Candidate" in page_of(run.folder)
+    assert f"This page has 100 of {len(log):,} lines, those closest to a violation." in page_of(run.folder)
+
+
 def test_report_describes_explains_and_reproduces_violation(
     runs: Path,
 ) -> None:
