@@ -358,17 +358,23 @@ class SharedClusterRun(ClusterRun):
 def announcing(owner: pytest.Item | pytest.Module, backend: str) -> Iterator[Announce | None]:
     """Yield a function that explains a violation on stderr at once, bypassing pytest's capture, also under xdist.
 
+    If pytest is asked for little output, the explanation is one line.
     Yields None for a simulated test, which ends soon enough, and for one that is expected to fail, as in a replay.
     """
     if backend != "live" or owner.get_closest_marker("xfail") or REPLAY in owner.config.stash:
         yield None
         return
+    is_terse = owner.config.getoption("verbose", 0) < 0 or owner.config.getoption("tbstyle", "") in ("no", "line")
     with uncaptured(owner.config):  # Only here, because no other thread may suspend the capture.
         descriptor = os.dup(STDERR)
     with os.fdopen(descriptor, "w", errors="backslashreplace") as stream:
 
         def announce(folder: Path, evidence: Evidence, found: CheckResult) -> None:
-            lines = ["", f"{owner.nodeid} is failing:", *early_brief(folder, evidence, found).splitlines()]
+            if is_terse:
+                reason = " ".join(found.reason.split())
+                lines = ["", f"{owner.nodeid} is failing: {found.verdict} {found.check}: {reason}"]
+            else:
+                lines = ["", f"{owner.nodeid} is failing:", *early_brief(folder, evidence, found).splitlines()]
             print("\n".join(map(printable, lines)), file=stream, flush=True)
 
         yield announce

@@ -393,9 +393,7 @@ def test_the_traceback_of_a_timeout_ends_in_the_test(pytester: pytest.Pytester) 
     result.stdout.no_fnmatch_line("*bench/cluster/cluster.py*")
 
 
-def test_a_certain_failure_is_explained_past_the_capture_and_diagnosed_on_request(
-    pytester: pytest.Pytester, capfd: pytest.CaptureFixture[str]
-) -> None:
+def run_wedged(pytester: pytest.Pytester, option: str) -> pytest.RunResult:
     tests = f"""
         import pytest
         from tests.register import turn_on
@@ -408,6 +406,22 @@ def test_a_certain_failure_is_explained_past_the_capture_and_diagnosed_on_reques
     """
     pytester.makepyfile(tests)
     with modelled(), mock.patch("bench.pytest_plugin.runs.fetch"):
-        result = pytester.runpytest(*PLUGIN, "--cluster-diagnose")
+        return pytester.runpytest(*PLUGIN, option)
+
+
+def test_a_certain_failure_is_explained_past_the_capture_and_diagnosed_on_request(
+    pytester: pytest.Pytester, capfd: pytest.CaptureFixture[str]
+) -> None:
+    result = run_wedged(pytester, "--cluster-diagnose")
     assert "test_wedged is failing:\nOUTAGE" in capfd.readouterr().err
     result.stdout.fnmatch_lines(["*served only after a restart*"])
+
+
+@pytest.mark.parametrize("option", ["-q", "--tb=no", "--tb=line"])
+def test_a_certain_failure_gets_one_line_if_pytest_is_to_print_little(
+    pytester: pytest.Pytester, capfd: pytest.CaptureFixture[str], option: str
+) -> None:
+    run_wedged(pytester, option)
+    lines = list(filter(None, capfd.readouterr().err.splitlines()))
+    assert lines
+    assert all(re.search(r"test_wedged is failing: OUTAGE \w+: \w", line) for line in lines)
