@@ -82,8 +82,9 @@ class Search:
         self.totals = Totals()
         self.proven: dict[str, CaseEvent] = {}
         """The violations that running cases have reported, by failure signature. Their results come later."""
-        self.explanations: list[str] = []
-        """The explanations of `proven` violations that the command has not printed yet."""
+        self._explanations: list[CaseEvent] = []
+        """The explanations of `proven` violations that the command has not taken yet."""
+        self._explained_seeds = set[int]()
         self._attempts = defaultdict[tuple[int, str], CaseAttempt](CaseAttempt)
         """The attempts by their seed and ID."""
         self.replay_commands: dict[str, str] = {}
@@ -118,6 +119,24 @@ class Search:
         """The number of runs that reported a violation, were lost with their worker, and whose seed was then rerun."""
         ended = {seed for (seed, _), attempt in self._attempts.items() if attempt.result}
         return sum(seed in ended and not attempt.result for (seed, _), attempt in self._attempts.items())
+
+    def take_explanations(self) -> Iterator[str]:
+        """Yield each new explanation of a `proven` violation, for the command to print."""
+        while self._explanations:
+            event = self._explanations.pop(0)
+            yield event.explanation
+            self._explained_seeds.add(event.seed)
+
+    def explained_seed(self, signature: str) -> int | None:
+        """Return the seed of the case whose explanation of this finding the command has printed, or None."""
+        failure = self.result.failures[signature]
+        for name, event in self.proven.items():
+            # The final checks may have renamed an INVALID.
+            are_invalid = event.verdict == failure.result.verdict == Verdict.INVALID
+            is_same_finding = name == signature or (are_invalid and event.seed == failure.case.seed)
+            if event.seed in self._explained_seeds and is_same_finding:
+                return event.seed
+        return None
 
     def workers(self, dask: str | None, report: Callable[[str], None]) -> AbstractContextManager[WorkerPool]:
         """Return a context manager for the worker pool: local processes, or the Dask cluster at the address `dask`."""
@@ -165,7 +184,7 @@ class Search:
             if event.verdict and not event.is_known:
                 self._attempts[event.seed, event.attempt].events.append(event)
             if event.explanation:
-                self.explanations.append(event.explanation)
+                self._explanations.append(event)
             if event.signature:
                 self.proven.setdefault(event.signature, event)
                 self.totals.note_found(event.signature)

@@ -199,8 +199,8 @@ def _explore(out: Console, search: Search, options: ExploreOptions, limit_s: flo
             for signature in sorted(search.found - announced):
                 announced.add(signature)
                 print_lines(out, _announcement(search, signature, time.monotonic() - progress.began_s))
-            while search.explanations:
-                print_lines(out, search.explanations.pop(0))
+            for explanation in search.take_explanations():
+                print_lines(out, explanation)
             for signature in sorted(set(search.result.signatures) - reported):
                 reported.add(signature)
                 if not search.has_stopped:  # The search may continue for a long time.

@@ -52,7 +52,10 @@ class _Finding:
         self._search = search
 
     def describe(self, rows: float) -> list[str]:
-        """Explain the failure in about `rows` screen rows. With 0, the only evidence is operations and faults."""
+        """Explain the failure in about `rows` screen rows. With 0, the only evidence is operations and faults.
+
+        Unless `rows` is infinite, evidence that the search has printed when it found the failure is not repeated.
+        """
         run = self.failure.run
         replay = self.replay_command()
         commands = [
@@ -60,17 +63,30 @@ class _Finding:
         ]
         commands.append(f"to ignore: --ignore {shlex.quote(self.name)}")
         has_report = run is not None and run.stored.report.exists()  # A run without one cannot be explained either.
-        if run and has_report and rows:
+        reference = "" if math.isinf(rows) else self._reference_to_evidence()
+        if run and has_report and rows and not reference:
             violation = self.violation(names_round=False)
             return [*brief(view_of(run.stored), [violation], replay, rows - len(commands)), *commands]
         violation = replace(self.violation(), details=())
-        if run and has_report:
+        if reference:
+            violation = replace(violation, details=(reference,))
+        elif run and has_report:
             violation = terminal.with_events(violation, run.stored.evidence())
         system = terminal.system_of(run.stored.manifest) if run else ""
         lines = [*terminal.result(violation, system=system), *terminal.advice([violation])]
         if run and has_report:
             lines.append(f"report: {terminal.relative_path(run.stored.report)}")
         return [*lines, f"replay: {replay}", *commands]
+
+    def _reference_to_evidence(self) -> str:
+        """Return a line that refers to the evidence printed earlier, or "" if there is none or shrinking has newer."""
+        seed = self._search.explained_seed(self.signature)
+        is_as_found = any(case.run is self.failure.run for case in self._search.totals.executed)
+        if seed is None or not (self.failure.run and is_as_found):
+            return ""
+        if seed == self.failure.case.seed:
+            return f"the first evidence of seed {seed} is above; the report has all"
+        return f"the evidence of seed {seed} is above; the report has that of this case, seed {self.failure.case.seed}"
 
     def violation(self, *, names_round: bool = True) -> CheckResult:
         """Return the failed check's result, with a note on how many cases had it and in which round."""

@@ -105,6 +105,8 @@ def test_a_search_with_a_finding_explains_it_at_once_and_ends_with_one_screen(op
     early, _, screen = output.rpartition("the run continues")
     assert early.splitlines()[1].startswith("INVALID found after")
     assert "events before the violation" in early
+    assert "events before" not in screen
+    assert re.search(r"evidence of seed \d is above", screen)
     without_faults = [line for line in screen.splitlines() if " the links " not in line]  # Those are never cut.
     assert height(without_faults) <= 30, screen
     assert screen.count(worst["reason"]) == 1
@@ -118,7 +120,15 @@ def test_a_search_with_a_finding_explains_it_at_once_and_ends_with_one_screen(op
     assert worst["reason"] in html.unescape(Path(document["page"]).read_text())
 
 
-def test_a_further_finding_lists_its_faults(tmp_path: Path) -> None:
+@pytest.mark.parametrize("options", ["--no-shrink --verbose", "--shrink-for 1m"])
+def test_a_search_ends_with_evidence_after_shrinking_or_on_request(options: str, tmp_path: Path) -> None:
+    command = f"explore --black-box --nodes 3 --seeds 4 --seeded-bug ack_on_append --rounds {FAILING}"
+    output = bench(tmp_path, f"{command} {options}").output
+    assert "events before the violation" in output.rpartition("the run continues")[2]
+
+
+def test_a_further_finding_lists_its_faults(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bench.search.context.early_brief", lambda *_: "")  # As if only the final checks found it.
     result = bench(tmp_path, f"{EXPLORE} --seeds 1 --rounds rounds.py,two_panics --for 1ms")
     _, second = json.loads(result.stdout)["summary"]["violations"]
     assert "was killed" in result.stderr.rpartition(second["reason"])[2]
