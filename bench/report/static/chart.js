@@ -44,11 +44,12 @@ function shorten(text, room, isBold) {
  * the lanes scroll below the controls and the time axis.
  *
  * `update(svg)` replaces the picture and keeps the view; a view at the end of the run follows the end.
- * `mark(at_s)` draws a line at an instant, and moves the view there if necessary.
+ * `mark(at_s)` draws a line at an instant, and moves the view there if necessary. The buttons and keys then zoom
+ * around that instant. After `mark(at_s, { isPreset: true })`, they zoom around the violation while it is in view.
  * A click or Enter sends the event "moment", whose detail is its time. Times are seconds since the run's start.
  */
 export function draw(element, svg) {
-  let picture, plot, from, to, axis, broke, view, pointer, chosen, frameWidth;
+  let picture, plot, from, to, axis, broke, view, pointer, chosen, isChosenPreset, frameWidth;
 
   const all = (selector) => [...picture.querySelectorAll(selector)];
   const make = (tag, properties) => Object.assign(document.createElement(tag), properties);
@@ -223,13 +224,19 @@ export function draw(element, svg) {
     view = [first, first + length];
     place();
   };
-  const zoom = (by, around = (view[0] + view[1]) / 2) =>
+  const zoomCentre = () => {
+    const places = isChosenPreset ? [broke?.[1], chosen] : [chosen, broke?.[1]];
+    const slack = (view[1] - view[0]) / plotWidth(); // Rounding can put a place at the view's edge just outside.
+    return places.find((at) => view[0] - slack <= at && at <= view[1] + slack) ?? (view[0] + view[1]) / 2;
+  };
+  const zoom = (by, around = zoomCentre()) =>
     show(around - (around - view[0]) / by, around + (view[1] - around) / by);
   const move = (by) => show(view[0] + by * (view[1] - view[0]), view[1] + by * (view[1] - view[0]));
   const whole = () => show(from, last());
   const showViolation = () => show(Math.max(from, broke[0] - margin()), Math.min(broke[1] + margin(), last()));
-  const mark = (time) => {
+  const mark = (time, { isPreset = false } = {}) => {
     chosen = placeOf(time);
+    isChosenPreset = isPreset;
     const half = (view[1] - view[0]) / 2;
     if (chosen < view[0] || chosen > view[1]) show(chosen - half, chosen + half);
     else point();

@@ -2,6 +2,7 @@
 // The report's tabs, its selected moment and its log. bench/report/log_panel.py describes the rows.
 
 const PAGE_LINES = 200; // Only this many lines on each side of the moment are in the document, which keeps it quick.
+const LINE_KEYS = { ArrowUp: -1, ArrowDown: 1, PageUp: -10, PageDown: 10, Home: -Infinity, End: Infinity };
 
 const byId = (id) => document.getElementById(id);
 const create = (tag, properties) => Object.assign(document.createElement(tag), properties);
@@ -67,34 +68,66 @@ function showLines() {
   const sought = filter.get("text").toLowerCase();
   const matches = lines.filter(({ source, text }) => sources.has(source) && (!sought || text.toLowerCase().includes(sought)));
   byId("matches").textContent = `${matches.length.toLocaleString("en")} of ${lines.length.toLocaleString("en")} lines`;
-  const found = matches.findIndex(({ at }) => at > moment);
-  const next = found < 0 ? matches.length : found;
+  const next = firstLater(matches);
   listAround(matches, next, next);
 }
 
+function firstLater(matches) {
+  const found = matches.findIndex(({ at }) => at > moment);
+  return found < 0 ? matches.length : found;
+}
+
+/** List the `matches` around the index `centre`. Return a function that focuses a line by its index in `matches`. */
 function listAround(matches, centre, next) {
   const first = Math.max(0, centre - PAGE_LINES);
   const end = Math.min(matches.length, centre + PAGE_LINES);
+  const focus = (index) => {
+    if (first <= index && index < end) elements[index - first].focus();
+    else listAround(matches, index, next)(index);
+  };
+  const chooseLine = (index) => {
+    selectMoment(matches[index].at);
+    listAround(matches, index, firstLater(matches))(index);
+  };
+  const onKey = (event, index) => {
+    if (event.ctrlKey || event.metaKey || event.altKey) return;
+    if (event.key in LINE_KEYS) focus(Math.min(Math.max(index + LINE_KEYS[event.key], 0), matches.length - 1));
+    else if (event.key === "Enter" || event.key === " ") chooseLine(index);
+    else return;
+    event.preventDefault();
+  };
+  // Tab stops at only one line, or it would take hundreds of presses to leave the list.
+  const stopAt = (line) => elements.forEach((element) => (element.tabIndex = element === line ? 0 : -1));
   const elements = matches.slice(first, end).map(({ at, source, kind, text }, offset) => create("div", {
     className: first + offset === next ? `${kind} later` : kind,
+    role: "button",
     textContent: `${at.toFixed(4).padStart(9)}  ${source.padEnd(5)} ${text}`,
-    onclick: () => getSelection().isCollapsed && choose(at),
+    onclick: () => getSelection().isCollapsed && chooseLine(first + offset),
+    onkeydown: (event) => onKey(event, first + offset),
+    onfocus: (event) => stopAt(event.target),
   }));
+  stopAt(elements[centre - first] ?? elements.at(-1));
   const more = (count, word, index) => count
-    ? [create("button", { textContent: `${count.toLocaleString("en")} ${word} lines`, onclick: () => listAround(matches, index, next) })]
+    ? [create("button", { textContent: `${count.toLocaleString("en")} ${word} lines`, onclick: () => focus(index) })]
     : [];
   const list = byId("lines");
-  list.replaceChildren(...more(first, "earlier", first), ...elements, ...more(matches.length - end, "later", end));
+  list.replaceChildren(...more(first, "earlier", first - 1), ...elements, ...more(matches.length - end, "later", end));
   list.scrollTop = (elements[centre - first]?.offsetTop ?? list.scrollHeight) - list.clientHeight / 2;
+  return focus;
 }
 
-function choose(at) {
+function choose(at, options) {
+  selectMoment(at, options);
+  showLines();
+}
+
+/** Show the moment in every part but the log. `options` are those of the timeline's `mark`. */
+function selectMoment(at, options) {
   moment = at;
   byId("moment").textContent = `${at.toFixed(3)} s`;
   byId("offset").textContent = frame.dataset.violation ? describeOffset(at - frame.dataset.violation) : "";
-  pictures.get(frame).mark(at);
+  pictures.get(frame).mark(at, options);
   showStates();
-  showLines();
 }
 
 function describeOffset(seconds) {
@@ -109,7 +142,7 @@ function showScreen(index) {
     pictures.set(frame, draw(frame));
     frame.addEventListener("moment", (event) => choose(event.detail));
   }
-  choose(Number(frame.dataset.opens));
+  choose(Number(frame.dataset.opens), { isPreset: true });
 }
 
 function showPane() {

@@ -22,7 +22,7 @@ export function drawTopology(element) {
   const CUT_LABELS = ["cut", "hold", "refuse"];
   const STOPPED_KINDS = ["down", "exited"];
   const SLOW_LABEL = /^(\d.*(ms|K)|latency|bandwidth)$/;
-  const LEGEND = { up: "up", severed: "cut", "one-way": "only this way", slow: "slow", impaired: "other" };
+  const LEGEND = { up: "up", severed: "cut", "one-way": "cut this way", slow: "slow", impaired: "other" };
   const MAX_LABELLED_ENDPOINTS = 3; // With more, lines cross and labels would overlap. The tooltips have them.
   const MAX_SPARSE_ENDPOINTS = 5;
   const MAX_RADIUS = 44;
@@ -57,17 +57,19 @@ export function drawTopology(element) {
 
   const createLine = () => shape("g", {}, shape("path", { class: "shaft" }), shape("path", { class: "sign" }));
 
-  // A line runs along the x axis. The arrows of a one-way link point in the direction that still works.
+  // A line runs along the x axis. The arrow of a one-way cut points in the direction that is cut, as in its label.
   const drawLine = (line, kind, length, degrees = 0) => {
     const [shaft, sign] = line.children;
     const halfWaves = Math.max(1, Math.round(length / HALF_WAVE));
     const step = length / halfWaves;
     const wave = `M0 0q${step / 2} -7 ${step} 0${`t${step} 0`.repeat(halfWaves - 1)}`;
     const arrow = (tip) => `M${tip} 0l-11 -5v10z`;
-    const signX = length * (length > SHORT_LINE ? 0.4 : 0.5); // Long lines may cross each other in the middle.
+    // Long lines may cross each other in the middle. On a short one, an arrow takes the second half.
+    const signX = length * (length > SHORT_LINE ? 0.4 : kind === "one-way" ? 0.25 : 0.5);
+    const cross = `M${signX - 5} -5l10 10m0 -10l-10 10`;
     const signs = {
-      severed: `M${signX - 5} -5l10 10m0 -10l-10 10`,
-      "one-way": arrow(length) + (length > SHORT_LINE ? arrow(signX) : ""),
+      severed: cross,
+      "one-way": cross + arrow(length),
     };
     set(line, { class: kind });
     set(shaft, { d: kind === "slow" ? wave : `M0 0H${length}` });
@@ -79,7 +81,7 @@ export function drawTopology(element) {
     const [title, hit, line, text] = link.children;
     const forward = state.links[`${from}->${to}`] ?? [];
     const back = state.links[`${to}->${from}`] ?? [];
-    const [start, end] = (isCut(forward) ? [to, from] : [from, to]).map((name) => places.get(name));
+    const [start, end] = (isCut(back) && !isCut(forward) ? [to, from] : [from, to]).map((name) => places.get(name));
     const degrees = (Math.atan2(end.y - start.y, end.x - start.x) * 180) / Math.PI;
     const gap = radius + 3;
     const length = Math.max(1, Math.hypot(end.x - start.x, end.y - start.y) - 2 * gap);
@@ -91,8 +93,10 @@ export function drawTopology(element) {
     write(title, `${from} to ${to}: ${forward.join(" ") || "up"}\n${to} to ${from}: ${back.join(" ") || "up"}`);
 
     // Beside an arrow, a label reads as a fault in that direction.
-    const directions = [forward, back].filter((faults) => isCut(forward) === isCut(back) || !isCut(faults));
-    const labels = [...new Set(directions.flat())].filter((label) => label !== "cut");
+    const [along, against] = isCut(forward) ? [forward, back] : [back, forward];
+    const isOneWay = isCut(forward) !== isCut(back);
+    const faults = isOneWay ? [...along, against.length ? `back: ${against.join(" ")}` : ""] : [...forward, ...back];
+    const labels = [...new Set(faults)].filter((label) => label && label !== "cut");
     const x = (start.x + end.x) / 2;
     const y = (start.y + end.y) / 2;
     const side = Math.sign(Math.round(x - centre));
@@ -114,7 +118,7 @@ export function drawTopology(element) {
     write(title, caption ? `${name}: ${caption}` : name);
     write(set(nameText, { y: hasCaption ? -3 : 5 }), name);
     write(captionText, hasCaption ? caption : "");
-    for (const text of [nameText, captionText]) squeeze(text, 2 * radius - 8);
+    for (const text of [nameText, captionText]) squeeze(text, Math.max(0, 2 * radius - 8));
   };
 
   const squeeze = (text, width) => {

@@ -16,15 +16,19 @@ from selenium.webdriver.remote.webelement import WebElement
 
 from bench.api import Cluster
 from bench.core.case import PlannedRound
-from bench.core.timeline import FaultBegan, FaultEnded, RoundEnded
+from bench.core.timeline import FaultBegan, FaultEnded, RoundEnded, ScenarioEnded
 from bench.core.verdict import CheckResult, Verdict
 from bench.report.page import write
 from bench.runs.store import StoredRun
+from bench.scenarios import test_basics
 from bench.workloads.key_value.requests import Put
-from faults.kinds import ClockJump
+from faults.kinds import ClockJump, Cut, Delay
 from tests import recorded_runs
 from tests.live.browser import errors, tab_of
+from tests.round_cases import FAILING
 from tests.runs import run_test
+from tests.unit.bench.records import active
+from tests.unit.bench.searches import bench, simulate_clusters
 
 SCREEN = (1366, 768)
 UNREADABLE_LABELS = """
@@ -83,6 +87,11 @@ def resize(page: Chrome, width: int, height: int) -> None:
 def scrolls(page: Chrome, selector: str) -> bool:
     script = """const part = document.querySelector(arguments[0]);
         return part.scrollHeight > part.clientHeight + 1 || part.scrollWidth > part.clientWidth + 1"""
+    return bool(page.execute_script(script, selector))
+
+
+def scrolls_sideways(page: Chrome, selector: str) -> bool:
+    script = "const part = document.querySelector(arguments[0]); return part.scrollWidth > part.clientWidth"
     return bool(page.execute_script(script, selector))
 
 
@@ -157,6 +166,36 @@ def test_the_selected_moment_shows_which_links_were_cut(open_report: Opener) -> 
     assert page.find_elements(By.CSS_SELECTOR, "[data-from] .severed") == []
 
 
+ARROW_TARGETS = """
+const distance = (tip, node) => {
+  const box = node.getBoundingClientRect();
+  return Math.hypot(tip.x - box.x - box.width / 2, tip.y - box.y - box.height / 2);
+};
+return [...document.querySelectorAll("[data-from] .one-way .shaft")].map((shaft) => {
+  const tip = shaft.getPointAtLength(shaft.getTotalLength()).matrixTransform(shaft.getScreenCTM());
+  const nodes = [...document.querySelectorAll("[data-node]")];
+  return nodes.sort((one, other) => distance(tip, one) - distance(tip, other))[0].dataset.node;
+});
+"""
+"""A script that returns the node at which each one-way cut's arrow points."""
+
+
+@pytest.mark.parametrize(("source", "target"), [("n1", "n2"), ("n2", "n1")])
+def test_the_arrow_of_a_one_way_cut_agrees_with_its_label(
+    browser: Chrome, tmp_path: Path, source: str, target: str
+) -> None:
+    timeline = [
+        *active(Cut(sources=(source,), targets=(target,), both_ways=False), 1, 5),
+        *active(Delay(sources=(target,), targets=(source,), latency_ms=80, both_ways=False), 2, 5),
+        ScenarioEnded(6),
+    ]
+    run = recorded_runs.store_run(tmp_path, 3, timeline, (), (), CheckResult("mine", Verdict.INVALID, "wrong", 4))
+    browser.get(write(run).run.report.as_uri())
+    assert f"cut (blackhole): {source} → {target}" in find(browser, "header").text
+    assert browser.execute_script(ARROW_TARGETS) == [target]
+    assert "back: 80ms" in find(browser, "#topology").text
+
+
 def test_the_links_of_a_crashed_node_fade(open_report: Opener) -> None:
     links = open_report(recorded_runs.crash).find_elements(By.CSS_SELECTOR, "[data-from] .up")
     assert [link.value_of_css_property("opacity") for link in links] == ["1", "0.2", "0.2"]
@@ -193,6 +232,34 @@ def test_buttons_and_keys_zoom_and_reset(report: Chrome) -> None:
     find(report, "svg.chart").send_keys("0")
     assert width_of(report, bar) == pytest.approx(whole, rel=0.01)
     assert errors(report) == []
+
+
+@pytest.mark.parametrize("record", [recorded_runs.stale_read, recorded_runs.lost_write, recorded_runs.outage])
+@pytest.mark.parametrize("first_key", ["", "0"])
+def test_zooming_in_keeps_the_violation_in_its_place(open_report: Opener, record: Recorder, first_key: str) -> None:
+    page = open_report(record)
+    find(page, "svg.chart").send_keys(first_key)
+    before = find(page, ".pin").rect["x"]
+    find(page, "svg.chart").send_keys("+++")
+    find(page, "[title='Zoom in']").click()
+    assert find(page, ".pin").rect["x"] == pytest.approx(before, abs=2)
+
+
+def test_zooming_in_keeps_a_selected_moment_in_its_place(report: Chrome) -> None:
+    click_at(report, ".time .fault")
+    before = find(report, ".chosen").rect["x"]
+    assert abs(before - find(report, ".pin").rect["x"]) > 50
+    find(report, "svg.chart").send_keys("+++")
+    assert find(report, ".chosen").rect["x"] == pytest.approx(before, abs=2)
+
+
+def test_zooming_in_far_from_the_violation_keeps_the_middle(open_report: Opener) -> None:
+    page = open_report(recorded_runs.lost_write)
+    find(page, "svg.chart").send_keys(Keys.HOME, "++", Keys.ENTER)
+    middle = find(page, "#moment").text
+    page.refresh()
+    find(page, "svg.chart").send_keys(Keys.HOME, Keys.ENTER)
+    assert find(page, "#moment").text == middle
 
 
 def test_a_button_and_a_link_lead_back_to_the_violation(report: Chrome) -> None:
@@ -253,12 +320,75 @@ def test_the_whole_log_can_be_searched_and_filtered_by_node(long_log: Chrome) ->
     assert listed(long_log) == ["n3 Lost peer 2"]
 
 
+def press(page: Chrome, *keys: str) -> str:
+    """Press the keys, and return the text of the element that then has the focus, without its padding."""
+    ActionChains(page, duration=0).send_keys(*keys).perform()
+    return " ".join(page.switch_to.active_element.text.split())
+
+
+def test_the_keyboard_chooses_a_log_line(long_log: Chrome) -> None:
+    find(long_log, "#filter [type=search]").send_keys("lost")
+    find(long_log, "#filter label:last-of-type input").send_keys(Keys.TAB)
+    assert press(long_log, Keys.UP, Keys.UP) == "1.5005 n2 lost <b>peer</b> 3"
+    assert press(long_log, Keys.DOWN, Keys.ENTER) == "1.5006 n3 Lost peer 2"
+    assert find(long_log, "#moment").text == "1.501 s"
+    assert "paused" in find(long_log, "#states").text
+    press(long_log, Keys.UP, Keys.TAB)
+    assert long_log.find_elements(By.CSS_SELECTOR, "#lines :focus") == []
+    assert errors(long_log) == []
+
+
+def test_the_focus_moves_to_the_next_of_the_earlier_and_later_lines(long_log: Chrome) -> None:
+    find(long_log, "#filter [type=search]").send_keys("tick")
+    find(long_log, "#lines button").send_keys(Keys.ENTER)
+    assert press(long_log) == "2.7990 n1 tick 2799"
+    assert in_view(long_log, "#lines :focus")
+    assert press(long_log, Keys.HOME, Keys.PAGE_DOWN, Keys.SPACE) == "0.0100 n1 tick 10"
+    assert press(long_log, Keys.TAB) == "2,790 later lines"
+    assert press(long_log, Keys.ENTER) == "0.2100 n1 tick 210"
+    assert press(long_log, Keys.END, Keys.DOWN) == "2.9990 n1 tick 2999"
+    assert errors(long_log) == []
+
+
+def passed_test(runs: Path) -> StoredRun:
+    """Store a run with all recovery checks."""
+    return run_test(test_basics.test_three_nodes, runs, backend="simulated").stored
+
+
+def narrowest(page: Chrome, selector: str) -> float:
+    script = """const cells = [...document.querySelectorAll(arguments[0])].filter((cell) => cell.textContent);
+        return cells.map((cell) => cell.offsetWidth)"""
+    return float(min(page.execute_script(script, selector)))
+
+
+@pytest.mark.parametrize("width", [420, 700, 901, 1280])
+def test_the_reasons_of_the_checks_have_room(browser: Chrome, open_report: Opener, width: int) -> None:
+    resize(browser, width, 900)
+    find(open_report(passed_test), "[value=checks]").click()
+    assert find(browser, "#recovery-checks").is_displayed()
+    assert narrowest(browser, "#checks .long") > 300
+    assert not scrolls_sideways(browser, "html")
+    assert not scrolls_sideways(browser, "#checks")
+
+
+def test_the_summary_of_a_search_fits_a_narrow_window(
+    browser: Chrome, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    simulate_clusters(monkeypatch)
+    bench(tmp_path, f"explore --nodes 3 --seeds 1 --for 1ms --no-shrink --rounds {FAILING}")
+    browser.get(next(tmp_path.rglob("summary-*.html")).as_uri())
+    for width in (320, 420, 700, 901, 1101, 1280):
+        resize(browser, width, 900)
+        assert not scrolls_sideways(browser, "html")
+        assert narrowest(browser, "td.long") > 200
+
+
 @pytest.mark.parametrize("size", [(1920, 1080), (600, 900)])
 def test_labels_are_readable_in_other_windows(browser: Chrome, open_report: Opener, size: tuple[int, int]) -> None:
     resize(browser, *size)
     open_report(recorded_runs.lost_write)
     assert browser.execute_script(UNREADABLE_LABELS) == []
-    assert browser.execute_script("return document.documentElement.scrollWidth <= innerWidth")
+    assert not scrolls_sideways(browser, "html")
 
 
 def test_client_values_are_never_executed(browser: Chrome, tmp_path: Path) -> None:
