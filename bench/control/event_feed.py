@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from bench.checkers.logs import readable
 from bench.core.text.events import of_timeline
 from bench.core.timeline import FaultBegan, Record, Timeline
 from faults import locks
@@ -70,5 +71,6 @@ class EventFeed:
             self._read_bytes = log.tell() - len(new) + len(complete)
         for line in complete.decode(errors="replace").splitlines():
             if match := LINE.fullmatch(line):
-                node, at_s, level, message = match.groups()
+                node, at_s, level, raw = match.groups()
+                message = readable(raw).partition("\n")[0] or raw
                 yield float(at_s), node, message if level == DEFAULT_LEVEL else f"{level}: {message}"

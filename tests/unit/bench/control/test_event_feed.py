@@ -58,3 +58,9 @@ def test_a_fault_of_several_nodes_names_them_all(log: Path) -> None:
     timeline = Timeline(lambda: 0.0)
     timeline.record(*active(Pause(("n2", "n3")), 1.0))
     assert EventFeed(log, timeline).after(0)[0] == (1, 1.0, "n2,n3", "were paused")
+
+
+def test_a_line_of_json_is_shown_as_text(log: Path) -> None:
+    line = r'{"level":"warn","ts":"2026-01-01T00:00:00Z","msg":"lost leader","term":2,"stacktrace":"main\n\tmain.go"}'
+    add(log, f"n2      2.0000 INFO    log: {line}\n")
+    assert EventFeed(log, Timeline(lambda: 0.0)).after(1) == [(2, 2.0, "n2", "warn: lost leader [term=2]")]
