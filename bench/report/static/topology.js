@@ -58,7 +58,7 @@ export function drawTopology(element) {
   const createLine = () => shape("g", {}, shape("path", { class: "shaft" }), shape("path", { class: "sign" }));
 
   // A line runs along the x axis. The arrows of a one-way link point in the direction that still works.
-  const drawLine = (line, kind, length, degrees = 0) => {
+  const drawLine = (line, kind, length, degrees = 0, shaftKind = kind) => {
     const [shaft, sign] = line.children;
     const halfWaves = Math.max(1, Math.round(length / HALF_WAVE));
     const step = length / halfWaves;
@@ -69,8 +69,8 @@ export function drawTopology(element) {
       severed: `M${signX - 5} -5l10 10m0 -10l-10 10`,
       "one-way": arrow(length) + (length > SHORT_LINE ? arrow(signX) : ""),
     };
-    set(line, { class: kind });
-    set(shaft, { d: kind === "slow" ? wave : `M0 0H${length}` });
+    set(line, { class: shaftKind === kind || shaftKind === "up" ? kind : `${kind} ${shaftKind}` });
+    set(shaft, { d: shaftKind === "slow" ? wave : `M0 0H${length}` });
     set(sign, { d: signs[kind] ?? "", transform: `rotate(${kind === "severed" ? -degrees : 0} ${signX} 0)` });
   };
 
@@ -87,7 +87,9 @@ export function drawTopology(element) {
     const ends = state.nodes.filter(({ name }) => name === from || name === to);
     link.classList.toggle("unused", ends.some(({ kind }) => STOPPED_KINDS.includes(kind)));
     set(hit, { transform, width: length });
-    drawLine(set(line, { transform }), linkKind(forward, back), length, degrees);
+    const kind = linkKind(forward, back);
+    const besidesCut = [forward, back].map((faults) => (isCut(faults) ? faults.slice(1) : faults));
+    drawLine(set(line, { transform }), kind, length, degrees, kind === "one-way" ? linkKind(...besidesCut) : kind);
     write(title, `${from} to ${to}: ${forward.join(" ") || "up"}\n${to} to ${from}: ${back.join(" ") || "up"}`);
 
     // Beside an arrow, a label reads as a fault in that direction.
