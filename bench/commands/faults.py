@@ -12,6 +12,7 @@ import msgspec
 from bench.commands.common.options import GoDuration, cluster_command
 from bench.control import handover
 from bench.control.client import find, send_command
+from bench.control.groups import EMPTY_NAME, TOO_FEW_GROUPS
 from bench.report.console import FaultyLinks, console
 from bench.systems.spec import SystemSpec
 from faults import cuts
@@ -312,7 +313,7 @@ def partition_command(groups: tuple[str, ...], mode: str, port: str, name: str) 
     Earlier cuts remain, so the command prints the groups that result. To replace a partition, use `heal` first.
     """
     if len(groups) < 2:
-        raise click.UsageError("a partition has at least two groups, such as: n1,n2 n3")
+        raise click.UsageError(TOO_FEW_GROUPS)
     try:
         links = cuts.split(*_with_named_followers(name, groups))
     except ValueError as error:
@@ -453,7 +454,7 @@ def heal_command(sides: tuple[str, ...], only: str | None, name: str) -> None:
 def _names(group: str) -> list[str]:
     names = group.split(",")
     if not all(names):
-        raise click.UsageError(f"{group!r} has an empty node name; write a group as n1,n2")
+        raise click.UsageError(EMPTY_NAME.format(group))
     return names
 
 

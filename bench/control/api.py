@@ -26,6 +26,7 @@ from bench.backends.live.backend import LiveCluster
 from bench.control import registry
 from bench.control.command_log import recording_commands
 from bench.control.commands import CommandHandler, Commands
+from bench.control.dashboard.open_pages import OpenPages
 from bench.control.dashboard.pages import PAGE, cluster_blueprint, page_blueprint
 from bench.control.dashboard.recent import WINDOW_S
 from bench.control.lifecycle import StopRequests
@@ -71,13 +72,18 @@ def serving(
 
 def server_of(cluster: LiveCluster, commands: Commands, token: str, listener: socket.socket | None) -> "ControlServer":
     """Start the server of a cluster's `commands` and live page."""
-    return ControlServer(control_app(token, commands.table, cluster_blueprint(cluster, commands)), listener)
+    pages = OpenPages()
+    app = control_app(token, commands.table, cluster_blueprint(cluster, commands, pages))
+    return ControlServer(app, listener, before_stop=pages.announce_end)
 
 
 class ControlServer:
     """A running server for `app`, on `listener` or else a free loopback port. `stop` waits for pending responses."""
 
-    def __init__(self, app: Flask, listener: socket.socket | None = None) -> None:
+    def __init__(
+        self, app: Flask, listener: socket.socket | None = None, before_stop: Callable[[], None] = lambda: None
+    ) -> None:
+        self._before_stop = before_stop
         listener = listener or socket.create_server(("127.0.0.1", 0))
         self.url = f"http://127.0.0.1:{listener.getsockname()[1]}"
         self._sockets: dict[int, Any] = {}
@@ -94,6 +100,7 @@ class ControlServer:
         self._thread.start()
 
     def stop(self) -> None:
+        self._before_stop()
         # Stop the worker threads first: they wake the loop through a pipe that closes with it.
         self._server.task_dispatcher.shutdown()
         # Only the loop's own thread may close its sockets.

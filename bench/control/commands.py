@@ -1,9 +1,12 @@
 """The commands of the control API, used by the command line and the dashboard."""
 
+import contextlib
 import inspect
 import os
-from collections.abc import Callable, Iterable, Sequence
-from typing import Annotated, Any, Literal
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from itertools import chain, permutations
+from typing import Annotated, Any, Literal, cast
 
 import msgspec
 
@@ -13,9 +16,12 @@ from bench.cluster.backend.shards import shard_leaders
 from bench.control import handover
 from bench.control.background import BackgroundWorkload
 from bench.control.command_log import recording_commands, with_placeholders
+from bench.control.cut_layers import CutLayers
 from bench.control.event_feed import EventFeed
+from bench.control.groups import parse_groups
 from bench.core import steps
 from bench.core.analysis import views
+from bench.core.analysis.membership import Membership, MemberState
 from bench.core.analysis.stacks import healthy_dumps
 from bench.core.errors import UnknownNodeError
 from bench.core.operations import AdminRequest, Invoke, Join, Leave, Operation, Outcome, TakeSnapshot, Transfer
@@ -37,16 +43,21 @@ from bench.report.stacks import stack_lines
 from bench.systems.spec import SystemSpec
 from bench.systems.stacks.runtimes import attach_commands
 from bench.workloads.key_value.requests import Delete, Freshness, Get, Put, not_served
-from faults import freezes
+from faults import cuts, freezes, locks
 from faults.errors import UserError, require_known
 from faults.kinds import (
     FAULT_CLASSES,
     AnyFault,
+    Bandwidth,
     ClockJump,
+    Cut,
     DamagedFile,
+    Delay,
     FailedFsync,
     Fault,
+    LinkFault,
     NodeFault,
+    PacketLoss,
     Pause,
     Shutdown,
     SlowDisk,
@@ -55,29 +66,49 @@ from faults.kinds import (
     Target,
 )
 from faults.kinds.links import OnLinks
-from faults.links import CLIENT, UP, Link
+from faults.links import CLIENT, UP, Link, Mode
 from faults.phrases import listed
 
+CHANGES = (
+    *("inject", "heal", "restart", "resume", "workload", "member", "spawn"),
+    *("cut", "uncut", "rejoin", "partition"),
+)
+"""The commands that change the status."""
 NAMES = (
-    *("status", "resolve", "name-followers", "nodes", "get", "put", "delete", "workload", "member", "down"),
-    *("inject", "heal", "restart", "resume", "copy-disk", "spawn", "output", "stacks"),
+    *("status", "resolve", "name-followers", "nodes", "get", "put", "delete", "down", "copy-disk", "output", "stacks"),
+    *CHANGES,
 )
 """The commands. Each is a method of `Commands`, with "_" for "-"."""
 WARN_OF_DEAD_CLIENTS = ("status", "workload", "inject", "heal", "restart")
 """The commands whose user counts on the background clients."""
+IDEMPOTENT_FAULTS = (Cut, Delay, Bandwidth, PacketLoss, Pause, SlowDisk, ClockJump)
+"""The faults that change nothing if they are active already. A second `Strand`, for one, silences new connections."""
 STATUS_EVENTS = 50
 CommandHandler = tuple[Any, Callable[[Any], dict[str, Any]]]
 """The type of a command's arguments, and the function that performs it."""
 
 
 class Commands:
-    """The control API's commands, one method each. An invalid request raises NoSuchNodeError or ValueError."""
+    """The control API's commands, one method each. An invalid request raises NoSuchNodeError or ValueError.
+
+    Of two equal requests to change the cluster, only one acts and is recorded, even if they arrive at once. No lock
+    covers all commands, because a restart can wait a minute for its node, or for the restart of another.
+    """
 
     def __init__(self, cluster: LiveCluster, on_down: Callable[[str], None]) -> None:
         self._cluster = cluster
         self._backend = cluster.backend
         self._on_down = on_down
         self._workload = BackgroundWorkload(cluster)
+        self._layers = CutLayers()
+        self._changing_links = locks.RLock()
+        self._changing_processes = locks.Lock()
+        self._changing_clients = locks.Lock()
+        self._healing = defaultdict[tuple[str, ...], contextlib.AbstractContextManager[object]](locks.Lock)
+        """A lock for each selection of nodes to heal."""
+        self._restarting: set[str] = set()
+        self.last_change = object()
+        """A token that each command in `CHANGES` replaces when it ends."""
         self.feed = EventFeed(cluster.backend.recording.log, cluster.timeline)
         self.table = {name: self._command(name) for name in NAMES}
 
@@ -92,7 +123,11 @@ class Commands:
         def perform(request: msgspec.Struct) -> dict[str, Any]:
             earlier = len(self._backend.warnings)
             of_clients = self._workload.warnings() if name in WARN_OF_DEAD_CLIENTS else []
-            result = method(**msgspec.structs.asdict(request))
+            try:
+                result = method(**msgspec.structs.asdict(request))
+            finally:
+                if name in CHANGES:
+                    self.last_change = object()
             return {**result, "warnings": [*of_clients, *self._backend.warnings[earlier:]]}
 
         return msgspec.defstruct(name, fields, kw_only=True, forbid_unknown_fields=True), perform
@@ -114,7 +149,9 @@ class Commands:
         descriptions = {link: f"{state[link]}, bypassed" if link in bypassed else str(state[link]) for link in state}
         labels = {str(link): link_label(state[link], bypassed=link in bypassed) for link in state}
         rows = [self._node_row(node, statuses[node], members.get(node)) for node in cluster.nodes]
+        membership = self._backend.membership()
         for row in rows:
+            row["why_no_member"] = None if row["member"] else self._why_no_member(row["node"], membership)
             if row["node"] in shards.values():
                 row["role"] = "Leader"
         recording = self._backend.recording
@@ -127,7 +164,7 @@ class Commands:
             "reports_leader": cluster.supports("leader"),
             "has_one_leader": cluster.supports("one_leader"),
             "shards": shards,
-            "disagreements": self._disagreements(),
+            "disagreements": self._disagreements(membership),
             "links": {str(link): text for link, text in descriptions.items() if text != str(UP)},
             "proxies": [
                 {"link": str(link), "server": f"http://{server}", "name": name}
@@ -141,6 +178,7 @@ class Commands:
                 {"alert": alert.name, "severity": alert.severity, "words": alert.description} for alert in firing
             ],
             "clients": self._workload.state(),
+            "workloads": self._workload.choices(),
             "events": [(event.at_s, event.source, event.message) for event in self.feed.after(0)[-STATUS_EVENTS:]],
             "folder": str(recording.folder),
             "log": str(recording.log),
@@ -152,14 +190,20 @@ class Commands:
         self._backend.state.record_views(statuses.values(), since_s)
         return statuses
 
-    def _disagreements(self) -> list[dict[str, Any]]:
+    def _disagreements(self, membership: Membership) -> list[dict[str, Any]]:
         """Return each disagreement between the nodes' status reports, with its start time and duration."""
-        found = views.disagreement_starts(self._cluster.timeline, self._backend.membership())
+        found = views.disagreement_starts(self._cluster.timeline, membership)
         now_s = self._cluster.now_s
         return [
             {"words": disagreement.sentence, "since_s": round(since_s, 1), "for_s": round(now_s - since_s)}
             for disagreement, since_s in found.items()
         ]
+
+    def _why_no_member(self, node: str, membership: Membership) -> str | None:
+        state = membership.get(node)
+        if state is MemberState.SPARE or (state is None and node in self._cluster.plan.spares):
+            return "spare"
+        return "removed" if state is MemberState.REMOVED else None
 
     def _node_row(self, node: str, status: NodeStatus | None, member: str | None) -> dict[str, Any]:
         """Return a node's entry in the status. A value that the node has not reported is None."""
@@ -180,6 +224,7 @@ class Commands:
             "pid": process.pid,
             "state": process.state,
             "faults": [*states, HELD] if process.is_held else states,
+            "is_held": process.is_held,
             "version": version.name if version else None,
             "member": member,
             "members": list(status.members) if status and "addresses" not in status.inferred else None,
@@ -197,12 +242,14 @@ class Commands:
     def _application_row(self, name: str) -> dict[str, Any]:
         application = self._backend.processes.applications[name]
         faults = [injection.fault for injection in self._cluster.injector.active(name)]
+        states = [fault.state for fault in faults if not isinstance(fault, Pause | Stop)]
         return {
             "name": name,
             "pid": application.pid,
             "state": application.state,
             "exit_code": application.exit_code,
-            "faults": [fault.state for fault in faults if not isinstance(fault, Pause | Stop)],
+            "faults": [*states, HELD] if application.is_held else states,
+            "is_held": application.is_held,
         }
 
     def stacks(self, node: str | None = None, may_pause: bool = False) -> dict[str, Any]:
@@ -259,12 +306,12 @@ class Commands:
         rate_per_s: Annotated[float, msgspec.Meta(gt=0, le=10_000)] = 10.0,
     ) -> dict[str, Any]:
         """Start or replace the background clients, or stop them if `workload` is None. Return their new state."""
-        stop = [steps.StopClients()] if self._workload.state()["workload"] else []
-        with recording_commands(self._cluster) as commands:
+        with self._changing_clients, recording_commands(self._cluster) as commands:
+            stop = [steps.StopClients()] if self._workload.state()["workload"] else []
             if workload is None:
                 self._workload.stop()
                 commands += stop
-            else:
+            elif not self._workload.is_running(workload, clients, rate_per_s):
                 self._workload.start(workload, clients, rate_per_s)
                 commands += [*stop, steps.StartClients(workload, clients, rate_per_s)]
         return self._workload.state()
@@ -296,14 +343,12 @@ class Commands:
     def inject(self, fault: AnyFault) -> dict[str, Any]:
         """Begin a fault, and return its nodes or links. After a power loss, `losses` has each node's lost data."""
         cluster = self._cluster
-        began_s = cluster.now_s
-        if isinstance(fault, NodeFault) and not (fault.on or fault.OUTLASTS_RESTART or isinstance(fault, DamagedFile)):
-            self._require_up(fault.named())
-        with recording_commands(cluster) as commands:
-            if fault.on:
-                fault = cluster.injector.with_named_followers(fault).renamed(cluster.injector.resolve)
-            targets = cluster.begin(fault)
-            commands.append(steps.Inject(_on_targets(fault, targets)))
+        with self._changing_links if isinstance(fault, LinkFault) else self._changing_processes:
+            began_s = cluster.now_s
+            cut_before = self._cut_links()
+            targets = self._begin(fault)
+            if isinstance(fault, Cut) and not (fault.on or fault.port):
+                self._layers.add(cast("Sequence[Link]", targets), cut_before)
         records = cluster.timeline.since(began_s)
         losses = [f"{loss.node} {loss.phrase}" for loss in select(records, UnsyncedDataLost)]
         damaged = "".join(f"{damage.node} {damage.phrase}" for damage in select(records, FileDamaged))
@@ -312,16 +357,101 @@ class Commands:
             affected = {end.hits.unit: end.hits.amount for end in select(records, FaultEnded) if end.hits}
         return {"targets": list(map(str, targets)), "losses": losses, "damaged": damaged, "affected": affected}
 
+    def _begin(self, fault: AnyFault) -> Sequence[Target]:
+        """Begin and record a fault, unless the same one is active or waiting. Return its nodes or links."""
+        cluster = self._cluster
+        if isinstance(fault, NodeFault) and not (fault.on or fault.OUTLASTS_RESTART or isinstance(fault, DamagedFile)):
+            self._require_up(fault.named())
+        if fault.on:
+            fault = cluster.injector.with_named_followers(fault).renamed(cluster.injector.resolve)
+            if fault in cluster.injector.waiting():
+                return ()
+        elif active := self._targets_if_active(fault):
+            return active
+        with recording_commands(cluster) as commands:
+            targets = cluster.begin(fault)
+            commands.append(steps.Inject(_on_targets(fault, targets)))
+        return targets
+
+    def _targets_if_active(self, fault: AnyFault) -> Sequence[Target]:
+        """Return the fault's nodes or links if an earlier command has put the same fault on all of them."""
+        injector = self._cluster.injector
+        similar = [other for other in injector.active() if other.by_command and type(other.fault) is type(fault)]
+        if not similar or not isinstance(fault, IDEMPOTENT_FAULTS):
+            return ()
+        targets = injector.with_named_followers(fault).find_targets(self._cluster.nodes, injector.resolve)
+        missing = set[Target](targets)
+        for other in similar:
+            if targets and _on_targets(cast("AnyFault", other.fault), targets) == _on_targets(fault, targets):
+                missing.difference_update(other.targets)
+        return () if missing else targets
+
+    def _cut_links(self) -> set[Link]:
+        return {link for link, state in self._backend.links.faults.states.items() if state.cut}
+
+    def cut(self, fault: Cut) -> dict[str, Any]:
+        """Cut those of the fault's links that are not cut yet, so that `uncut` or `rejoin` can restore the rest."""
+        if fault.on or fault.port:
+            raise UserError("cannot undo a cut with a trigger or a port; use inject")
+        with self._changing_links:
+            links = fault.find_targets(self._cluster.nodes, self._cluster.injector.resolve)
+            cut_before = self._cut_links()
+            if cut_before.isdisjoint(links):
+                self._begin(fault)
+            elif missing := [link for link in links if link not in cut_before]:
+                self._begin(_on_targets(fault, missing))
+            self._layers.add(links, cut_before)
+        return {}
+
+    def uncut(self, links: Annotated[tuple[Link, ...], msgspec.Meta(min_length=1)]) -> dict[str, Any]:
+        """Undo the latest cut of the first link, on those of `links` that it has cut."""
+        with self._changing_links:
+            self._heal_whole_cuts(self._layers.undo(links, self._cut_links()))
+        return {}
+
+    def rejoin(self, node: str) -> dict[str, Any]:
+        """Undo the isolation of a node or application. Other cuts remain."""
+        node = self._cluster.injector.resolve(node)
+        with self._changing_links:
+            self._heal_whole_cuts(self._layers.rejoin(node, self._cluster.nodes, self._cut_links()))
+        return {}
+
+    def partition(self, groups: str, mode: Mode = Mode.BLACKHOLE) -> dict[str, Any]:
+        """Cut groups such as ``n1,n2 n3`` off from one another, and heal the cuts within each group."""
+        named = parse_groups(groups)
+        nodes = iter(self._cluster.injector.resolve_all(list(chain(*named))))
+        sides = [[next(nodes) for _ in group] for group in named]
+        within = {Link(*pair) for side in sides for pair in permutations(side, 2)}
+        with self._changing_links:
+            self.inject(Cut(links=tuple(sorted(cuts.split(*sides))), mode=mode))
+            self._heal_whole_cuts(within & self._cut_links())
+        return {}
+
+    def _heal_whole_cuts(self, links: Collection[Link]) -> None:
+        """End the cuts of these links. A recorded heal cannot spare the cuts of single ports, so they begin again."""
+        if not links:
+            return
+        of_ports = [
+            _on_targets(other.fault, targets)
+            for other in self._cluster.injector.active()
+            if isinstance(other.fault, Cut) and other.fault.port
+            if (targets := [link for link in other.targets if link in links])
+        ]
+        self.heal(links=tuple(sorted(links)), only=Cut.__name__)
+        for fault in of_ports:
+            self._begin(fault)
+
     def resume(self, nodes: tuple[str, ...] = ()) -> dict[str, Any]:
         """End the pause of these nodes and applications, or of all. Return those that were paused."""
-        paused = [name for name in self._programs() if self._backend.processes.faults.states[name].paused]
-        nodes = nodes or tuple(filter(self._backend.processes.exists, paused))
-        self._require_up(nodes)
-        resumed: list[str] = []
-        if nodes:
-            with recording_commands(self._cluster) as commands:
-                resumed = [name for name in self._cluster.resume(nodes) if name in paused]
-                commands += [steps.Heal(name, only=Pause.__name__) for name in resumed]
+        with self._changing_processes:
+            paused = [name for name in self._programs() if self._backend.processes.faults.states[name].paused]
+            nodes = nodes or tuple(filter(self._backend.processes.exists, paused))
+            self._require_up(nodes)
+            resumed: list[str] = []
+            if nodes:
+                with recording_commands(self._cluster) as commands:
+                    resumed = [name for name in self._cluster.resume(nodes) if name in paused]
+                    commands += [steps.Heal(name, only=Pause.__name__) for name in resumed]
         return {"resumed": resumed}
 
     def restart(
@@ -331,11 +461,12 @@ class Commands:
         older: bool = False,
         without: str = "",
         system: str | None = None,
+        only_if_down: bool = False,
     ) -> dict[str, Any]:
         """Restart nodes. Return the nodes that are still down, and the events that triggered faults meanwhile.
 
         `wipe` deletes their data, `older` restores an earlier copy, and `without` deletes one kind, such as "log".
-        `system` names another version to run.
+        `system` names another version to run. With `only_if_down`, a node that is up is an error, and is not killed.
         """
         cluster = self._cluster
         processes = self._backend.processes
@@ -344,7 +475,7 @@ class Commands:
         if system is not None and not SystemSpec.parse(system).is_trusted(SystemSpec.parse(cluster.plan.system)):
             system = str(handover.take("version"))
         nodes = tuple(map(self._resolve_program, nodes))
-        with recording_commands(cluster) as commands:
+        with self._restarting_once(nodes, only_if_down=only_if_down), recording_commands(cluster) as commands:
             if system is not None:
                 for node in nodes:
                     cluster.set_version(node, system)
@@ -361,6 +492,21 @@ class Commands:
                     commands.append(steps.Restart(_one_or_several(nodes), wipe, older, without))
         events = [f"{event.node} {event.phrase}" for event in select(cluster.timeline.since(began_s), Triggered)]
         return {"down": [node for node in nodes if not processes.exists(node)], "triggered": events}
+
+    @contextlib.contextmanager
+    def _restarting_once(self, nodes: Sequence[str], *, only_if_down: bool) -> Iterator[None]:
+        """Refuse other restarts of these nodes during the block."""
+        with self._changing_processes:
+            for node in nodes:
+                if node in self._restarting:
+                    raise UserError(f"cannot restart {node}: another command is restarting it; wait for that one")
+                if only_if_down and self._backend.processes.exists(node):
+                    raise UserError(f"{node} is up already")
+            self._restarting.update(nodes)
+        try:
+            yield
+        finally:
+            self._restarting.difference_update(nodes)
 
     def copy_disk(self, node: str) -> dict[str, Any]:
         node = self._cluster.resolve(node)
@@ -439,6 +585,10 @@ class Commands:
 
         Returns the healed `nodes` and `links`, the `cancelled` triggered faults, and details on those links.
         """
+        with self._changing_links if links else self._healing[nodes]:
+            return self._heal(nodes, links, only)
+
+    def _heal(self, nodes: tuple[str, ...], links: tuple[Link, ...], only: str | None) -> dict[str, Any]:
         cluster = self._cluster
         injector = cluster.injector
         kind = FAULT_CLASSES[require_known("fault", only, FAULT_CLASSES)] if only else Fault

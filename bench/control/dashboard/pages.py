@@ -1,7 +1,7 @@
 """The dashboard's routes in the control API.
 
     GET /          the page, without cluster data; its scripts and styles are in /static and /report
-    GET /poll      the status, with the events after the number `after`
+    GET /poll      the status, with the events after the number `after`; or `ended`, while the cluster stops
     GET /picture   the timeline of the last minute, as SVG
     GET /violation the first violation or ERROR so far, or null
 
@@ -9,7 +9,7 @@ All but the page require the control API's token.
 """
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
@@ -20,9 +20,9 @@ from flask import Blueprint, Response, render_template, request, send_from_direc
 from bench import report
 from bench.backends.live.backend import LiveCluster
 from bench.control.commands import Commands
+from bench.control.dashboard.open_pages import OpenPages
 from bench.control.dashboard.recent import RecentActivity
 from bench.control.dashboard.violations import RunningChecks
-from bench.workloads import WORKLOADS
 from faults import locks
 from faults.unpatched import time
 
@@ -51,7 +51,7 @@ SECURITY_HEADERS = {
 def with_cache(
     compute: Callable[[], T],
     ttl_s: float,
-    version: Callable[[], int] | None = None,
+    version: Callable[[], Hashable] | None = None,
     cpu_budget: float = CPU_BUDGET,
     clock: Callable[[], float] = time.thread_time,
 ) -> Callable[[], T]:
@@ -61,7 +61,7 @@ def with_cache(
     That extension never exceeds the time since `version()` changed, because the effects of a change can appear late.
     """
     lock = locks.Lock()
-    cached: dict[int, T] = {}  # The latest value only, by its version.
+    cached: dict[Hashable, T] = {}  # The latest value only, by its version.
     due_s = 0.0
     changed_s = -math.inf
 
@@ -93,7 +93,7 @@ def page_blueprint() -> Blueprint:
 
     @blueprint.get("/")
     def show() -> str:
-        return render_template("dashboard.html", workloads=WORKLOADS)
+        return render_template("dashboard.html")
 
     @blueprint.get("/report/<path:name>")
     def report_asset(name: str) -> Response:
@@ -102,14 +102,14 @@ def page_blueprint() -> Blueprint:
     return blueprint
 
 
-def cluster_blueprint(cluster: LiveCluster, commands: Commands) -> Blueprint:
+def cluster_blueprint(cluster: LiveCluster, commands: Commands, pages: OpenPages) -> Blueprint:
     """Return the dashboard's routes for status, timeline and violations. All open pages share their cached results."""
 
     def active_faults() -> int:
         return len(cluster.injector.active())
 
     quick_status = partial(commands.status, scan_bypasses=False)
-    status = with_cache(quick_status, STATUS_TTL_S, active_faults)
+    status = with_cache(quick_status, STATUS_TTL_S, lambda: (active_faults(), commands.last_change))
     traces = {node: cluster.backend.processes[node].plan.trace for node in cluster.nodes}
     picture = with_cache(RecentActivity(cluster, traces).picture, PICTURE_TTL_S)
     checks = RunningChecks(cluster.backend.recording.folder, cluster.plan.system)
@@ -118,7 +118,12 @@ def cluster_blueprint(cluster: LiveCluster, commands: Commands) -> Blueprint:
 
     @blueprint.get("/poll")
     def poll() -> Response:
-        body = {**status(), "events": commands.feed.after(request.args.get("after", 0, int))}
+        page = request.args.get("page", "")
+        current = status() if pages.admit(page) else {}
+        if pages.admit(page):  # Again, because the status can take seconds.
+            body = {**current, "events": commands.feed.after(request.args.get("after", 0, int))}
+        else:
+            body = {"ended": True}
         return Response(msgspec.json.encode(body), content_type="application/json")
 
     @blueprint.get("/violation")

@@ -33,6 +33,15 @@ class Page:
 
         ActionChains(self.browser, duration=0).move_to_element(self.find(selector)).click().perform()
 
+    def settle(self) -> None:
+        """Wait until the page shows the outcome of each click, and takes the next one."""
+        self.until(lambda: not self.browser.find_elements("css selector", "[aria-busy]"), "no control is busy")
+
+    def emulate_offline(self, *, is_offline: bool) -> None:
+        conditions = {"offline": is_offline, "latency": 0, "downloadThroughput": -1, "uploadThroughput": -1}
+        self.browser.execute_cdp_cmd("Network.enable", {})
+        self.browser.execute_cdp_cmd("Network.emulateNetworkConditions", conditions)
+
     def choose(self, selector: str, text: str) -> None:
         """Choose the option with this text in a drop-down list."""
         from selenium.webdriver.support.select import Select

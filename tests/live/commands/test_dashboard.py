@@ -6,17 +6,19 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import psutil
 import pytest
 
 pytest.importorskip("selenium", reason="No module named selenium; run: pip install -r requirements-dev.txt")
 
-from selenium.webdriver import Chrome
+from selenium.webdriver import ActionChains, Chrome
 from selenium.webdriver.common.by import By
 from selenium.webdriver.remote.webelement import WebElement
 from selenium.webdriver.support.select import Select
 
 from bench.backends.live.waiting import wait_until
 from bench.control.client import find, send_command
+from bench.core.timeline import UserCommand, select
 from tests.live.browser import errors
 from tests.live.commands.live_page import Page, link
 from tests.live.terminal import Terminal, terminal_in
@@ -30,13 +32,15 @@ CUT = {"fault": "Cut", "sources": ["n1"], "targets": ["n3"]}
 @pytest.fixture(scope="module")
 def up(chrome: Chrome, tmp_path_factory: pytest.TempPathFactory, toxiproxy: Path) -> Iterator[Terminal]:
     """Start one cluster for all tests. Each test must leave it healthy."""
-    with (
-        terminal_in(tmp_path_factory.mktemp("dashboard"), toxiproxy) as terminal,
-        pytest.MonkeyPatch.context() as patch,
-    ):
-        patch.setenv("BENCH_STATE_DIR", terminal.environment["BENCH_STATE_DIR"])
+    with terminal_in(tmp_path_factory.mktemp("dashboard"), toxiproxy) as terminal:
         terminal.up()
         yield terminal
+
+
+@pytest.fixture(autouse=True)
+def shared_registry(up: Terminal, own_registry: None, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let this process find the clusters of `up`."""
+    monkeypatch.setenv("BENCH_STATE_DIR", up.environment["BENCH_STATE_DIR"])
 
 
 def status() -> dict[str, Any]:
@@ -60,6 +64,7 @@ def test_click_cuts_and_heals_a_link(up: Terminal, page: Page) -> None:
     page.until(lambda: page.cut("n1", "n2"), "the page shows the cut")
     assert page.find("#message").text == ""
     assert up.status()["links"] == {"n1->n2": "cut (blackhole)", "n2->n1": "cut (blackhole)"}
+    page.settle()
     page.click(f"{link('n1', 'n2')} .hit")
     page.until(lambda: not page.cut("n1", "n2"), "the page shows that it heals")
     assert up.status()["links"] == NONE
@@ -87,6 +92,64 @@ def test_one_button_isolates_and_rejoins_a_node(page: Page) -> None:
     assert status()["groups"] == [["n1", "n2"], ["n3"]]
     button.click()
     page.until(lambda: status()["links"] == NONE, "all links are healed")
+
+
+def test_rejoin_restores_a_partition_and_the_cut_of_a_port(page: Page) -> None:
+    send_command("default", "inject", fault={"fault": "Cut", "sources": ["n3"], "mode": "hold"})
+    send_command("default", "inject", fault={**CUT, "targets": ["n2"], "port": "peer"})
+    before = status()["links"]
+    button = page.find('[aria-label="isolate n1"]')
+    button.click()
+    page.until(lambda: button.text == "rejoin", "the page shows that n1 is alone")
+    button.click()
+    page.settle()
+    assert status()["links"] == before
+
+
+def test_a_second_click_on_a_link_undoes_only_the_first(page: Page) -> None:
+    def click(source: str, target: str) -> dict[str, list[str]]:
+        page.find(f'#matrix [data-from="{source}"][data-to="{target}"]').click()
+        page.settle()
+        return dict(status()["link_labels"])
+
+    page.find("#more").click()
+    page.choose("#fault", "delays by 200 ms")
+    delayed = click("n1", "n2")
+    page.choose("#fault", "cuts: packets are dropped")
+    page.find("#one-way").click()
+    one_way = click("n1", "n2")
+    assert one_way == {"n1->n2": ["cut", "200ms"], "n2->n1": ["200ms"]}
+    assert click("n2", "n1") == {"n1->n2": ["cut", "200ms"], "n2->n1": ["cut", "200ms"]}
+    assert click("n2", "n1") == one_way
+    assert click("n1", "n2") == delayed
+    page.choose("#fault", "delays by 200 ms")
+    assert click("n1", "n2") == {}
+
+
+@pytest.mark.parametrize("gap_s", [0, 0.35])
+def test_a_double_click_is_one_action(up: Terminal, page: Page, gap_s: float) -> None:
+    def recorded() -> list[str]:
+        records = select(up.stored_run().evidence().timeline, UserCommand)
+        return [type(step).__name__ for record in records for step in record.commands]
+
+    before = len(recorded())
+    for label in ("kill", "restart", "isolate"):
+        button = page.find(f'[aria-label="{label} n1"]')
+        ActionChains(page.browser, duration=0).click(button).pause(gap_s).click().perform()
+        page.settle()
+    assert recorded()[before:] == ["Inject", "Restart", "Inject"]
+
+
+def test_partition_form_takes_the_pages_notation_and_shows_errors(page: Page) -> None:
+    page.find("#more").click()
+    field = page.find("#partition input")
+    field.send_keys("n1 n9\n")
+    page.until(lambda: page.find("#message").text.startswith("there is no node n9"), "the page shows the error")
+    assert all("400" in error for error in errors(page.browser))
+    field.clear()
+    field.send_keys("{n1 n3} | {n2}\n")
+    page.until(lambda: page.find("#groups").text == "partition: {n1 n3} | {n2}", "the page shows the partition")
+    assert page.find("#message").text == ""
 
 
 def test_split_form_partitions_and_log_filters_by_source(page: Page) -> None:
@@ -202,10 +265,31 @@ def test_a_page_without_the_token_shows_nothing(up: Terminal, browser: Chrome) -
     assert browser.find_elements(By.CSS_SELECTOR, "#nodes tbody tr") == []
 
 
-def test_page_reports_cluster_shutdown(up: Terminal, browser: Chrome) -> None:
-    assert up.run("up", "1", "--detach", "--name", "last").returncode == 0
-    page = Page(browser, find("last").page())
-    assert up.run("down", "--name", "last").returncode == 0
-    page.until(lambda: "The cluster has ended" in page.find("#message").text, "the page reports the shutdown")
-    # The page learns of the end from failed connections, which the browser logs.
-    assert [error for error in errors(browser) if "net::ERR_" not in error] == []
+def test_page_follows_a_cluster_from_its_spare_to_its_end(up: Terminal, browser: Chrome) -> None:
+    assert up.run("up", "2", "--spare", "1", "--detach", "--name", "last").returncode == 0
+    try:
+        page = Page(browser, find("last").page())
+        label = page.find('#nodes [data-node="n3"] .state')
+        assert label.text == "spare"
+        for action, expected in (("join", "Follower"), ("leave", "removed")):
+            up.succeed("member", action, "n3", "--name", "last")
+            page.until(lambda expected=expected: label.text.endswith(expected), f"n3 is {expected}")  # type: ignore[misc]
+        for _ in range(2):
+            up.succeed("kill", "n1", "--on-log", "never", "--name", "last")
+        page.until(lambda: page.find("#waiting").text == "waiting: n1 is killed when it logs 'never'", "it is listed")
+        assert len(send_command("last", "status")["waiting"]) == 1
+
+        process = psutil.Process(find("last").pid)
+        process.suspend()
+        try:
+            page.until(lambda: page.find("#leader").text.startswith("no answer for "), "the page notices")
+        finally:
+            process.resume()
+        page.until(lambda: "leads" in browser.title, "the page is live again")
+        page.find("#more").click()
+    finally:
+        assert up.run("down", "--name", "last").returncode == 0
+    page.until(lambda: page.find("#leader").text == "the cluster has ended", "the page reports the shutdown")
+    assert browser.title.startswith("the cluster has ended")
+    assert not page.find("#link-faults").is_displayed()
+    assert [error for error in errors(browser) if "net::ERR_" not in error] == []  # A picture may have been due.

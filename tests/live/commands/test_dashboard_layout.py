@@ -1,9 +1,11 @@
-"""The dashboard's layout in a real browser. The tests supply the cluster's status, so no node runs."""
+"""The dashboard's layout and labels in a real browser. The tests supply the cluster's status, so no node runs."""
 
 from __future__ import annotations
 
 import functools
 import itertools
+import re
+import threading
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
@@ -11,9 +13,12 @@ import msgspec
 import pytest
 from flask import Blueprint, jsonify
 
+from bench.backends.live.waiting import wait_until
 from bench.backends.simulated.backend import SimulatedCluster
 from bench.control.api import ControlServer, control_app
+from bench.control.commands import CommandHandler
 from bench.control.dashboard.recent import RecentActivity
+from bench.core.timeline import HELD
 from bench.core.verdict import CheckResult, Verdict
 from bench.report.link_matrix import link_label
 from faults.links import LinkState, Mode
@@ -28,6 +33,7 @@ pytestmark = pytest.mark.long
 
 LAPTOP = (1366, 768)
 PHONE = (420, 800)
+NARROW = (560, 700)
 LONG_TEXT = "a text that needs several lines " * 20
 CUT = link_label(LinkState(cut=Mode.BLACKHOLE))
 DELAY = link_label(LinkState(latency_ms=200, jitter_ms=20))
@@ -44,6 +50,7 @@ const observer = new IntersectionObserver((entries) => {
 });
 document.querySelectorAll(selector).forEach((element) => observer.observe(element));
 """
+IS_CUT_OFF = "const [e] = arguments; return e.scrollWidth > e.clientWidth || e.scrollHeight > e.clientHeight"
 LINE_SHAPE = """
 const [shaft, sign] = arguments[0].querySelectorAll("path");
 return {
@@ -71,11 +78,12 @@ def timeline(size: int) -> str:
 
 
 class FakeCluster:
-    """A control API that serves `status` and `violation`, records heals, and rejects all other commands."""
+    """A control API that serves `status` and `violation`, and has only the commands `heal`, `put` and `get`."""
 
     def __init__(self, size: int) -> None:
         self.names = list(plan(size).nodes)
         healthy = {"state": "running", "faults": [], "term": 2, "commit_index": 4, "applied_index": 4}
+        healthy |= {"member": "voter", "why_no_member": None, "is_held": False}
         rows = [{**healthy, "node": name, "role": "Leader" if name == "n1" else "Follower"} for name in self.names]
         self.status: dict[str, Any] = {
             "nodes": rows,
@@ -84,6 +92,8 @@ class FakeCluster:
             "reports_leader": True,
             "has_one_leader": True,
             "disagreements": [],
+            "waiting": [],
+            "workloads": ["mixed", "keys"],
             "link_labels": {},
             "groups": [],
             "prometheus": "http://127.0.0.1",
@@ -93,17 +103,22 @@ class FakeCluster:
             "folder": "runs/1",
         }
         self.violation: CheckResult | None = None
-        self.heals: list[dict[str, Any]] = []
+        self.put_may_fail = threading.Event()
         picture = timeline(size)
         routes = Blueprint("cluster", __name__)
         routes.add_url_rule("/poll", "poll", lambda: self.status)
         routes.add_url_rule("/picture", "picture", lambda: picture)
         routes.add_url_rule("/violation", "violation", lambda: jsonify(msgspec.to_builtins(self.violation)))
-        self.server = ControlServer(control_app("token", {"heal": (dict, self.heal)}, routes))
+        commands: dict[str, CommandHandler] = {
+            "heal": (dict, lambda _: {"warnings": [LONG_TEXT]}),
+            "put": (dict, self.put),
+            "get": (dict, lambda _: {"node": "n2", "value": "7", "warnings": []}),
+        }
+        self.server = ControlServer(control_app("token", commands, routes))
 
-    def heal(self, arguments: dict[str, Any]) -> dict[str, Any]:
-        self.heals.append(arguments)
-        return {"warnings": [LONG_TEXT]}
+    def put(self, _: object) -> dict[str, Any]:
+        self.put_may_fail.wait(30)
+        raise ValueError("n1 did not respond")
 
     def isolate(self, *nodes: str) -> None:
         pairs = itertools.permutations(self.names, 2)
@@ -173,6 +188,12 @@ def test_nothing_moves_when_the_cluster_changes(fake: FakeCluster, browser: Chro
 def test_link_states_differ_in_shape(fake: FakeCluster, browser: Chrome) -> None:
     stranded = link_label(LinkState(stranded=True))
     fake.status["link_labels"] = {"n1->n2": CUT, "n2->n1": CUT, "n1->n3": CUT, "n4->n1": DELAY, "n1->n5": stranded}
+    fake.status["link_labels"] |= {
+        "n2->n4": CUT + DELAY,
+        "n4->n2": DELAY,
+        "n2->n5": CUT + DELAY,
+        "n3->n4": CUT + stranded,
+    }
     page = fake.open(browser)
 
     def shape(source: str, target: str) -> set[str]:
@@ -184,6 +205,8 @@ def test_link_states_differ_in_shape(fake: FakeCluster, browser: Chrome) -> None
     assert shape("n1", "n3") == {"marked"}
     assert shape("n1", "n4") == {"wavy"}
     assert shape("n1", "n5") == {"broken"}
+    assert shape("n2", "n4") == shape("n2", "n5") == {"marked", "wavy"}
+    assert shape("n3", "n4") == {"marked", "broken"}
 
 
 @pytest.mark.parametrize("size", [3])
@@ -205,13 +228,98 @@ def test_only_the_isolate_buttons_are_unfolded(fake: FakeCluster, browser: Chrom
     assert all(control.is_displayed() for control in others)
 
 
-@pytest.mark.parametrize("size", [5])
-def test_rejoining_a_node_leaves_another_isolated(fake: FakeCluster, browser: Chrome) -> None:
-    fake.isolate("n1", "n2")
+@pytest.mark.parametrize(("size", "screen"), [(5, NARROW), (5, PHONE)])
+def test_a_narrow_screen_shows_terms_and_disagreements(
+    fake: FakeCluster, browser: Chrome, screen: tuple[int, int]
+) -> None:
+    words = "n2, n3, n4 and n5 name n2 as the leader, but n1 names n1"
+    fake.status["disagreements"] = [{"words": words, "for_s": 3}]
+    page = fake.open(browser, screen)
+    assert visible_texts(page, "#views li") == [f"For 3 s, {words}"]
+    assert page.find('#nodes [data-node="n1"] td:nth-of-type(2)').text == "2"
+    assert browser.execute_script("return document.documentElement.scrollWidth") <= screen[0]
+
+
+@pytest.mark.parametrize(("size", "screen"), [(3, LAPTOP), (3, (630, 700)), (3, PHONE)])
+def test_a_held_node_has_its_whole_label_and_cannot_be_resumed(
+    fake: FakeCluster, browser: Chrome, screen: tuple[int, int]
+) -> None:
+    _, held, paused = fake.status["nodes"]
+    held.update(state="paused", role=None, is_held=True, faults=[HELD])
+    paused.update(state="paused", role=None)
+    page = fake.open(browser, screen)
+    label = page.find('#nodes [data-node="n2"] .state')
+    assert label.text == HELD
+    assert not browser.execute_script(IS_CUT_OFF, label)
+    assert not page.find('[aria-label="pause n2"]').is_enabled()
+    assert page.find('[aria-label="resume n3"]').is_enabled()
+
+
+@pytest.mark.parametrize("size", [7])
+def test_nodes_without_a_vote_and_waiting_faults_are_named(fake: FakeCluster, browser: Chrome) -> None:
+    _, _, learner, spare, removed, evicted, stopped = fake.status["nodes"]
+    learner.update(member="learner")
+    spare.update(member=None, why_no_member="spare")
+    removed.update(member=None, why_no_member="removed")
+    evicted.update(member=None)
+    stopped.update(member=None, why_no_member="spare", state="down", role=None)
+    fake.status["waiting"] = ["n1 is killed when it logs 'x'"]
     page = fake.open(browser)
-    page.find('[aria-label="rejoin n1"]').send_keys("\n")
-    page.until(lambda: fake.heals, "the page sends the heal")
-    assert {node for pair in fake.heals[0]["links"] for node in pair} == {"n1", "n3", "n4", "n5"}
+    labels = ["Leader", "Follower", "learner", "spare", "removed", "not a member", "down, spare"]
+    assert visible_texts(page, "#nodes .state") == labels
+    assert len(browser.find_elements("css selector", "#map .follower")) == 1
+    assert page.find("#waiting").text == "waiting: n1 is killed when it logs 'x'"
+
+
+@pytest.mark.parametrize("size", [3])
+def test_the_error_of_dead_clients_replaces_the_good_news(fake: FakeCluster, browser: Chrome) -> None:
+    fake.status["clients"].update(workload="keys", clients=3)
+    page = fake.open(browser)
+    page.until(lambda: "No violation" in page.find("#problems").text, "the run is checked")
+    fake.status["clients"].update(has_died=True, error="a client has died: KeyError")
+    page.until(lambda: page.find("#problems").text == "a client has died: KeyError", "the page shows only the error")
+    assert "running" not in page.find("#rate").text
+
+
+@pytest.mark.parametrize("size", [3])
+@pytest.mark.parametrize("workloads", [["keys", "register"], []])
+def test_the_menu_has_the_workloads_of_the_system(fake: FakeCluster, browser: Chrome, workloads: list[str]) -> None:
+    fake.status["workloads"] = workloads
+    page = fake.open(browser)
+    assert page.find("#workload select").text.split() == workloads
+    assert page.find("#workload button").is_enabled() == bool(workloads)
+
+
+@pytest.mark.parametrize("size", [3])
+def test_a_late_error_does_not_replace_a_newer_response(fake: FakeCluster, browser: Chrome) -> None:
+    page = fake.open(browser)
+    page.find("#request [value=put]").click()
+    page.find("#request [value=get]").click()
+    page.until(lambda: page.find("#request output").text == "n2 returned 7", "the read returns")
+    fake.put_may_fail.set()
+    page.until(lambda: errors(browser), "the write fails")
+    fake.status["leader"] = None
+    page.until(lambda: browser.title.startswith("no node leads"), "the page has handled later responses")
+    assert page.find("#request output").text == "n2 returned 7"
+
+
+@pytest.mark.parametrize("size", [3])
+def test_the_page_recovers_from_being_offline(fake: FakeCluster, browser: Chrome) -> None:
+    page = fake.open(browser)
+    page.emulate_offline(is_offline=True)
+    page.until(lambda: re.match(r"no answer for [3-9] s", browser.title), "the page counts the silence")
+    page.emulate_offline(is_offline=False)
+    page.until(lambda: browser.title.startswith("n1 leads"), "the page is live again")
+    assert page.find("#message").text == ""
+    assert all("net::ERR_" in error for error in errors(browser))
+
+
+@pytest.mark.parametrize("size", [3])
+def test_pasting_the_full_url_logs_in(fake: FakeCluster, browser: Chrome) -> None:
+    browser.get(f"{fake.server.url}/")
+    wait_until(lambda: "status --open" in browser.page_source, "the page shows the hint")
+    fake.open(browser)
+    assert all("401" in error for error in errors(browser))
 
 
 @pytest.mark.parametrize("size", [3])

@@ -268,6 +268,7 @@ def test_a_hold_under_up_is_named_by_status_and_replays_as_a_pause(terminal: Ter
     (row,) = terminal.status()["nodes"]
     with tracing_process(row["pid"], *GDB) as gdb:
         wait_until(lambda: "n1 is held by a debugger" in bench(terminal, "status"), "the status names the hold")
+        assert terminal.status()["nodes"][0]["is_held"]
         gdb("detach")
         wait_until(lambda: "held" not in bench(terminal, "status"), "the hold has ended")
     terminal.succeed("put", "a", "1")

@@ -5,9 +5,12 @@ import { draw } from "/report/chart.js";
 import { drawTopology } from "/report/topology.js";
 
 let token = location.hash.slice(1);
-const POLL_MS = 250, PICTURE_MS = 1000, CHECK_MS = 1000, MAX_ATTEMPTS = 5, MAX_LOG_ENTRIES = 300;
+const POLL_MS = 250, PICTURE_MS = 1000, CHECK_MS = 1000, MAX_LOG_ENTRIES = 300;
+const SILENCE_MS = 2000, POLL_TIMEOUT_MS = 30_000, DOUBLE_CLICK_MS = 500;
+const UNAUTHORIZED = 401;
 const $ = (selector, inside = document) => inside.querySelector(selector);
 const create = (name, properties) => Object.assign(document.createElement(name), properties);
+const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 const showMessage = (text) => write($("#message"), text);
 
 /** Set an element's text. Setting the same text again would clear the user's selection. */
@@ -33,14 +36,19 @@ async function request(path, options = {}) {
   throw Object.assign(new Error((await response.json()).error), { status: response.status });
 }
 
+let ended = false, commandsSent = 0;
+
 /** Send a command and return its result. On failure, show the error and return null. */
 async function command(name, args = {}, showError = showMessage) {
+  if (ended) return null;
+  const number = (commandsSent += 1);
   try {
     const response = await (await request(`/${name}`, { method: "POST", body: JSON.stringify(args) })).json();
-    showMessage(response.warnings.join("; "));
+    const warnings = response.warnings.join("; ");
+    if (!ended && (warnings || number === commandsSent)) showMessage(warnings);
     return response;
   } catch (error) {
-    showError(error.message);
+    if (!ended) showError(error instanceof TypeError ? "no answer; the command may or may not have taken effect" : error.message);
     return null;
   }
 }
@@ -55,25 +63,46 @@ const between = (a, b) => [[a, b], [b, a]];
 const linkFaults = (from, to) => (cluster.link_labels[`${from}->${to}`] ?? []).join(" ");
 const isCut = ([from, to]) => /^(cut|hold|refuse)( |$)/.test(linkFaults(from, to));
 const isIsolated = (name) => peers(name).length > 0 && peers(name).flatMap((peer) => between(name, peer)).every(isCut);
-const role = (row) => row.role ?? (row.state === "running" ? "no response" : row.state);
+const isBusy = (control) => control.hasAttribute("aria-busy");
+
+/** Return "spare", "removed" or "learner" for a node without a vote, as far as the system reports its members. */
+function whyNoVoter(row) {
+  if (row.member) return row.member === "learner" ? "learner" : null;
+  return row.why_no_member ?? (cluster.nodes.some((other) => other.member) ? "not a member" : null);
+}
+
+/** Return the words for a node's role and membership, without its faults. A debugger's hold is among those. */
+function roles(row) {
+  const role = row.role ?? (row.state === "running" ? "no response" : row.state), noVoter = whyNoVoter(row);
+  const isImplied = row.is_held || (noVoter && role.toLowerCase() === "follower") || role.toLowerCase() === noVoter;
+  return [...(isImplied ? [] : [role]), ...(noVoter ? [noVoter] : [])];
+}
+
+/** Return the row's faults, with a debugger's hold first. The status has it last. */
+const faultsOf = ({ faults, is_held }) => (is_held ? [faults.at(-1), ...faults.slice(0, -1)] : faults);
 
 /** Render a new cluster status. */
 function show(newer) {
-  const first = !cluster, { workload } = newer.clients;
-  if (workload && workload !== cluster?.clients.workload) $("#workload select").value = workload;
+  const earlier = cluster, { workload } = newer.clients;
   cluster = newer;
-  if (first) build();
+  if (!earlier) build();
+  if (workload && workload !== earlier?.clients.workload) $("#workload select").value = workload;
   if ($("#matrix tbody").rows.length !== endpoints().length) buildEndpoints();
-  writeLine($("#leader"), headline());
-  document.title = `${$("#leader").textContent} · ${cluster.test ?? "Raft bench"}`;
+  showHeadline(headline());
   showActivity(cluster.clients);
   showAlerts(cluster);
   writeList($("#views"), cluster.disagreements.map(({ words, for_s }) => `For ${for_s} s, ${words}`));
+  writeList($("#waiting"), cluster.waiting.map((fault) => `waiting: ${fault}`));
   cluster.nodes.forEach(showNode);
   cluster.applications.forEach(showApplication);
   for (const button of $("#matrix").querySelectorAll("button")) showLink(button);
   showMap();
   cluster.events.forEach(appendEvent);
+}
+
+function showHeadline(text) {
+  writeLine($("#leader"), text);
+  document.title = `${text} · ${cluster?.test ?? "Raft bench"}`;
 }
 
 /** Say who leads. Without terms, nothing tells which of several leaders is the current one. */
@@ -94,6 +123,8 @@ function build() {
     $("#source").append(new Option(name));
     $("#request select").append(new Option(name));
   }
+  $("#workload select").append(...cluster.workloads.map((name) => new Option(name)));
+  for (const control of $("#workload").elements) control.disabled = !cluster.workloads.length;
   document.documentElement.style.setProperty("--nodes", names().length);
   $("#heal").disabled = false;
   $("#controls").inert = false;
@@ -126,9 +157,13 @@ function linked(element, from, to) {
   return element;
 }
 
-function showActivity({ workload, clients, acknowledged_per_s: rate }) {
-  const work = workload ? ` · ${clients} clients running: ${workload}` : "";
-  writeLine($("#rate"), `${rate} writes/s acknowledged${work}`);
+function showActivity({ workload, clients, has_died, error, acknowledged_per_s: rate }) {
+  const parts = [`${rate} writes/s acknowledged`];
+  if (has_died) parts.unshift("a client has died");
+  else if (workload) parts.push(`${clients} ${clients === 1 ? "client" : "clients"} running: ${workload}`);
+  writeLine($("#rate"), parts.join(" · "));
+  write($("#client-error"), error ?? "");
+  $("#checked").hidden = Boolean(error);
 }
 
 /** Show the firing alerts. `prometheus` is a URL, the reason why it exited, or null. */
@@ -155,9 +190,10 @@ function showNode(row, index) {
   const tr = $("#nodes tbody").rows[index];
   tr.dataset.node = row.node;
   tr.className = nodeClass(row);
-  [row.node, [role(row), ...row.faults].join(", "), row.term, row.commit_index, row.applied_index].forEach((value, column) => {
-    writeLine(tr.cells[column], String(value ?? "–"));
-  });
+  const [name, , ...numbers] = tr.cells;
+  writeLine(name, row.node);
+  writeLine($(".state", tr), [...roles(row), ...faultsOf(row)].join(", "));
+  [row.term, row.commit_index, row.applied_index].forEach((value, index) => writeLine(numbers[index], String(value ?? "–")));
   showButtons(tr, row);
 }
 
@@ -166,7 +202,7 @@ function showApplication(row, index) {
   const state = row.exit_code === null ? row.state : `down, exit status ${row.exit_code}`;
   tr.dataset.node = row.name;
   writeLine(tr.cells[0], row.name);
-  writeLine(tr.cells[1], [state, ...row.faults].join(", "));
+  writeLine(tr.cells[1], [...(row.is_held ? [] : [state]), ...faultsOf(row)].join(", "));
   showButtons(tr, row);
 }
 
@@ -174,23 +210,28 @@ function showButtons(tr, row) {
   const { node } = tr.dataset;
   const [isolate, kill, pause] = tr.querySelectorAll("button");
   const offer = (button, fault, undo, isActive) => {
+    if (isBusy(button)) return;
     write(button, isActive ? undo : fault);
     button.ariaLabel = `${button.textContent} ${node}`;
     button.classList.toggle("undo", isActive);
   };
   offer(isolate, "isolate", "rejoin", isIsolated(node));
   offer(kill, "kill", "restart", row.state === "down");
-  offer(pause, "pause", "resume", row.state === "paused");
+  offer(pause, "pause", "resume", row.state === "paused" && !row.is_held);
   isolate.disabled = !peers(node).length;
-  pause.disabled = row.state === "down";
+  pause.disabled = row.state === "down" || row.is_held;
+  pause.title = row.is_held ? `Continue ${node} in its debugger` : "";
 }
 
 /** A third-party system may have roles of its own. */
 const ROLES = ["Leader", "Follower", "Candidate", "PreCandidate"];
 const roleClass = (role) => (role === null ? "silent" : ROLES.includes(role) ? role.toLowerCase() : "role");
-const nodeClass = (row) => ({ running: roleClass(row.role), paused: "pause", down: "down" })[row.state];
+const runningClass = (row) => (row.role === "Follower" && whyNoVoter(row) ? "role" : roleClass(row.role));
+const nodeClass = (row) => ({ running: runningClass(row), paused: "pause", down: "down" })[row.state];
+const caption = (row) => (row.is_held ? "debugger" : roles(row)[0].toLowerCase());
 
 function showLink(button) {
+  if (isBusy(button)) return;
   const { from, to } = button.dataset;
   const faults = linkFaults(from, to);
   write(button, faults || "·");
@@ -203,7 +244,7 @@ const showTopology = drawTopology($("#map"));
 
 function showMap() {
   showTopology({
-    nodes: cluster.nodes.map((row) => ({ name: row.node, kind: nodeClass(row), caption: role(row).toLowerCase() })),
+    nodes: cluster.nodes.map((row) => ({ name: row.node, kind: nodeClass(row), caption: caption(row) })),
     clients: cluster.applications.map((row) => ({ name: row.name, kind: row.state === "paused" ? "pause" : row.state })),
     links: cluster.link_labels,
   });
@@ -252,112 +293,169 @@ function filterLog() {
 
 // Controls
 
-const OTHER_FAULTS = { delay: { fault: "Delay", latency_ms: 200 }, bandwidth: { fault: "Bandwidth", rate_kib_s: 16 } };
-const NODE_FAULTS = { kill: "Kill", pause: "Pause" };
-const inject = (fault) => command("inject", { fault });
+const OTHER_FAULTS = {
+  delay: { label: /\dms( |$)/, fault: { fault: "Delay", latency_ms: 200 } },
+  bandwidth: { label: /\dK( |$)/, fault: { fault: "Bandwidth", rate_kib_s: 16 } },
+};
+const PROGRAM_ACTIONS = {
+  isolate: (node) => command("cut", { fault: { fault: "Cut", sources: [node] } }),
+  rejoin: (node) => command("rejoin", { node }),
+  kill: (node) => command("inject", { fault: { fault: "Kill", node } }),
+  restart: (node) => command("restart", { nodes: [node], only_if_down: true }),
+  pause: (node) => command("inject", { fault: { fault: "Pause", node } }),
+  resume: (node) => command("resume", { nodes: [node] }),
+};
 
-function clickLine({ target }) {
-  const { from: a, to: b } = target.closest("[data-from]")?.dataset ?? {};
-  if (!a) return;
-  if (linkFaults(a, b) || linkFaults(b, a)) command("heal", { links: between(a, b) });
-  else inject({ fault: "Cut", links: between(a, b) });
+/**
+ * Call `act`, unless the control is still busy with an earlier use.
+ * It is busy, and keeps its label, until the page has the outcome and a double click is over.
+ */
+async function once(control, act) {
+  if (isBusy(control)) return;
+  control.setAttribute("aria-busy", "true");
+  await Promise.all([act().then(nextStatus), pause(DOUBLE_CLICK_MS)]);
+  control.removeAttribute("aria-busy");
+  if (!ended && !document.body.classList.contains("stale")) show(cluster);
 }
 
-function clickCell({ target }) {
-  const { from: a, to: b } = target.closest("[data-from]")?.dataset ?? {}, fault = $("#fault").value;
-  if (!a) return;
-  const isOneWay = $("#one-way").checked && !(fault in OTHER_FAULTS);
-  if (linkFaults(a, b)) command("heal", { links: between(a, b) });
-  else inject({ ...(OTHER_FAULTS[fault] ?? { fault: "Cut", mode: fault }), links: isOneWay ? [[a, b]] : between(a, b) });
+/** Call `act` with the control that a click within `area` hits. */
+function onClick(area, controls, act) {
+  $(area).addEventListener("click", ({ target, detail: clicks }) => {
+    const control = target.closest(controls);
+    if (control && clicks < 2) once(control, () => act(control));
+  });
 }
 
-function clickProgram({ target }) {
-  if (!target.matches("button")) return;
-  const action = target.textContent, node = target.closest("tr").dataset.node;
-  if (action in NODE_FAULTS) inject({ fault: NODE_FAULTS[action], node });
-  else if (action === "isolate") inject({ fault: "Cut", sources: [node] });
-  else if (action === "rejoin") rejoin(node);
-  else command(action, { nodes: [node] });
+function clickLine({ dataset: { from: a, to: b } }) {
+  const links = between(a, b);
+  if (links.some(isCut)) return command("heal", { links, only: "Cut" });
+  if (linkFaults(a, b) || linkFaults(b, a)) return command("heal", { links });
+  return command("cut", { fault: { fault: "Cut", links } });
 }
 
-/** Heal the cuts of an isolated node. Other isolated nodes stay isolated, unless it has no other peers. */
-function rejoin(node) {
-  const connected = peers(node).filter((peer) => !isIsolated(peer));
-  const targets = connected.length && names().includes(node) ? connected : peers(node);
-  command("heal", { links: targets.flatMap((peer) => between(node, peer)), only: "Cut" });
+/** Add the selected fault to a link, or remove it. The link's other faults remain. */
+function clickCell({ dataset: { from: a, to: b } }) {
+  const mode = $("#fault").value;
+  if (mode in OTHER_FAULTS) {
+    const { label, fault } = OTHER_FAULTS[mode], links = between(a, b);
+    if (label.test(linkFaults(a, b))) return command("heal", { links, only: fault.fault });
+    return command("inject", { fault: { ...fault, links } });
+  }
+  const links = $("#one-way").checked ? [[a, b]] : between(a, b);
+  return isCut([a, b]) ? command("uncut", { links }) : command("cut", { fault: { fault: "Cut", mode, links } });
 }
 
-/** Partition the cluster into these groups, and heal the cuts within each group. */
-async function partition(sides) {
-  const fault = $("#fault").value, mode = fault in OTHER_FAULTS ? "blackhole" : fault;
-  const links = sides.flatMap((near) => sides.filter((far) => far !== near).flat().flatMap((b) => near.map((a) => [a, b])));
-  if (links.length && !(await inject({ fault: "Cut", links, mode }))) return;
-  const within = sides.flatMap((group) => group.flatMap((a, index) => group.slice(index + 1).flatMap((b) => between(a, b))));
-  if (within.some(([a, b]) => linkFaults(a, b))) await command("heal", { links: within, only: "Cut" });
+function partition({ groups }) {
+  const mode = $("#fault").value;
+  return command("partition", { groups, mode: mode in OTHER_FAULTS ? "blackhole" : mode });
 }
 
 /** The last clause of an error, if it names an option of the command line. */
 const ADVICE_ON_OPTIONS = /;[^;]* --\w[^;]*$/;
 
+let requestsSent = 0;
+
+/** Send a Put or a Get. Only the latest request shows its response. */
 async function sendRequest({ key, value, node }, action) {
-  const output = $("#request output");
-  writeLine(output, "waiting for the response");
+  const number = (requestsSent += 1);
+  const showResponse = (text) => number === requestsSent && writeLine($("#request output"), text);
+  showResponse("waiting for the response");
   const details = action === "put" ? { value } : { freshness: "linearizable" };
-  const showError = (text) => writeLine(output, text.replace(ADVICE_ON_OPTIONS, ""));
+  const showError = (text) => showResponse(text.replace(ADVICE_ON_OPTIONS, ""));
   const response = await command(action, { key, node: node || null, ...details }, showError);
   if (!response) return;
-  if (action === "put") writeLine(output, `${response.node} acknowledged ${value}`);
-  else writeLine(output, `${response.node} returned ${response.value}`);
+  showResponse(action === "put" ? `${response.node} acknowledged ${value}` : `${response.node} returned ${response.value}`);
 }
 
 function onSubmit(selector, act) {
+  $(selector).addEventListener("click", (event) => {
+    if (event.detail > 1 && event.target.matches("button")) event.preventDefault();
+  });
   $(selector).addEventListener("submit", (event) => {
     event.preventDefault();
     act(Object.fromEntries(new FormData(event.target)), event.submitter?.value);
   });
 }
 
-$("#map").addEventListener("click", clickLine);
-$("#matrix").addEventListener("click", clickCell);
+onClick("#map", "[data-from]", clickLine);
+onClick("#matrix", "button", clickCell);
+onClick("#nodes", "button", (button) => PROGRAM_ACTIONS[button.textContent](button.closest("tr").dataset.node));
 $("#heal").addEventListener("click", () => command("heal"));
 $("#stop-workload").addEventListener("click", () => command("workload"));
 $("#source").addEventListener("change", filterLog);
 $("#log").addEventListener("scroll", onScroll);
 new ResizeObserver(scrollToNewest).observe($("#log"));
-$("#nodes").addEventListener("click", clickProgram);
-onSubmit("#partition", ({ groups }) => partition(groups.trim().replace(/\s*,\s*/g, ",").split(/\s+/).map((group) => group.split(","))));
+onSubmit("#partition", partition);
 onSubmit("#request", sendRequest);
 onSubmit("#workload", ({ workload, clients, rate_per_s }) =>
   command("workload", { workload, clients: Number(clients), rate_per_s: Number(rate_per_s) }));
 
-// Updates, while the cluster runs and the page is visible
+// Updates, while the cluster runs
 
-const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+const PAGE_ID = Math.random().toString(36).slice(2);
+const NO_ANSWER = "The bench may be suspended, unreachable or gone. This page shows its last state, and keeps trying.";
 const untilVisible = () => new Promise((resolve) => {
   if (document.hidden) document.addEventListener("visibilitychange", resolve, { once: true });
   else resolve();
 });
-let ended = false;
 
+/** The time of the oldest poll that has had no answer, or null. */
+let silentSince = null;
+const awaitingStatus = [];
+
+/** Wait until the page shows a status that it has requested after this call. */
+const nextStatus = () => new Promise((resolve) => awaitingStatus.push(resolve));
+
+/** Poll the status. A hidden page does too, because its title is visible and it must not miss the end. */
 async function watch() {
-  for (let attempts = 0; !ended; await pause(POLL_MS)) {
-    await untilVisible();
-    try {
-      show(await (await request(`/poll?after=${last}`)).json());
-      attempts = 0;
-    } catch {
-      ended = (attempts += 1) >= MAX_ATTEMPTS;
-    }
+  const timer = setInterval(showSilence, POLL_MS);
+  for (; !ended; await pause(POLL_MS)) {
+    const awaiting = awaitingStatus.length;
+    silentSince ??= performance.now();
+    const status = await poll();
+    if (!status) continue;
+    silentSince = null;
+    document.body.classList.remove("stale");
+    if ($("#message").textContent === NO_ANSWER) showMessage("");
+    if (status.ended) showEnd();
+    else show(status);
+    for (const resolve of awaitingStatus.splice(0, awaiting)) resolve();
   }
+  clearInterval(timer);
+}
+
+/** Return the status, or null without an answer. If the token is refused, another cluster has taken the port. */
+async function poll() {
+  try {
+    return await (await request(`/poll?after=${last}&page=${PAGE_ID}`, { signal: AbortSignal.timeout(POLL_TIMEOUT_MS) })).json();
+  } catch (error) {
+    return error.status === UNAUTHORIZED ? { ended: true } : null;
+  }
+}
+
+function showSilence() {
+  const silentMs = silentSince === null ? 0 : performance.now() - silentSince;
+  if (silentMs < SILENCE_MS) return;
+  showHeadline(`no answer for ${Math.floor(silentMs / 1000)} s`);
+  if (!document.body.classList.contains("stale")) showMessage(NO_ANSWER);
+  document.body.classList.add("stale");
+}
+
+function showEnd() {
+  ended = true;
+  showHeadline("the cluster has ended");
+  showMessage(`The cluster has ended${cluster && !cluster.test ? `; its run is kept in ${cluster.folder}` : ""}`);
+  if ($("#link-faults").matches(":popover-open")) $("#link-faults").hidePopover();
   $("#heal").disabled = true;
   $("#controls").inert = true;
-  showMessage(`The cluster has ended${cluster && !cluster.test ? `; its run is kept in ${cluster.folder}` : ""}`);
+  for (const outdated of document.querySelectorAll("#rate, #checked, #views, #waiting, #alerts, #request output")) write(outdated, "");
+  $("#prometheus").hidden = true;
 }
 
 async function paint() {
   for (let picture; !ended; await pause(PICTURE_MS)) {
     await untilVisible();
-    const svg = await request("/picture").then((response) => response.text(), () => "");
+    const svg = ended ? "" : await request("/picture").then((response) => response.text()).catch(() => "");
     if (svg && picture) picture.update(svg);
     else if (svg) picture = draw($("#picture"), svg);
   }
@@ -366,8 +464,9 @@ async function paint() {
 async function check() {
   for (; !ended; await pause(CHECK_MS)) {
     await untilVisible();
-    const response = await request("/violation").catch(() => null); // `watch` reports the end of the cluster.
-    if (response && cluster) showViolation(await response.json());
+    if (ended) return;
+    const violation = await request("/violation").then((response) => response.json()).catch(() => undefined);
+    if (violation !== undefined && cluster && !ended) showViolation(violation);
     else write($("#checked"), "");
   }
 }
@@ -381,4 +480,6 @@ async function logIn() {
   check();
 }
 
+// A browser does not load a URL that differs only in its fragment.
+addEventListener("hashchange", () => location.reload());
 logIn().catch(() => showMessage("This page needs the full URL printed by: python -m bench status --open"));

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 import pytest
 
@@ -11,8 +12,11 @@ from bench.cluster.cluster import Cluster
 from bench.control.background import BackgroundWorkload
 from bench.core.operations import Outcome
 from bench.core.timeline import Remark, select
+from bench.workloads import WORKLOADS
 from faults.errors import UserError
 from tests.plans import plan
+
+IDLE = {"workload": None, "clients": 0, "has_died": False, "error": None, "acknowledged_per_s": 0}
 
 
 @pytest.fixture
@@ -30,7 +34,7 @@ def test_workload_runs_at_its_rate_until_stopped(
     cluster: SimulatedCluster,
 ) -> None:
     load = BackgroundWorkload(cluster)
-    assert load.state() == {"workload": None, "clients": 0, "acknowledged_per_s": 0}
+    assert load.state() == IDLE
     load.start("keys", 2, 10.0)
     cluster.backend.pass_time(cluster.now_s + 5)
     state = load.state()
@@ -39,7 +43,7 @@ def test_workload_runs_at_its_rate_until_stopped(
     assert 0 < state["acknowledged_per_s"] <= 40
     load.stop()
     cluster.backend.pass_time(cluster.now_s + 5)
-    assert load.state() == {"workload": None, "clients": 0, "acknowledged_per_s": 0}
+    assert load.state() == IDLE
     assert remarks(cluster) == ["started 2 clients: keys", "stopped the clients"]
 
 
@@ -68,6 +72,22 @@ def test_a_client_that_dies_is_reported(cluster: SimulatedCluster) -> None:
     cluster.background_clients[-1].failure = ValueError("no list")
     (warning,) = load.warnings()
     assert warning.startswith("a client of the workload keys has died: ValueError: no list")
+    assert (load.state()["has_died"], load.state()["error"]) == (True, warning)
+    assert not load.is_running("keys", 1, 10.0)
+    load.start("keys", 1, 10.0)
+    assert (load.state()["has_died"], load.state()["error"]) == (False, warning), "the run still ends as an ERROR"
+
+
+def test_only_supported_workloads_are_offered(cluster: SimulatedCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    load = BackgroundWorkload(cluster)
+    assert load.choices()[0] == "mixed"
+    for workload in load.choices():
+        load.start(workload, 1, 1.0)
+    monkeypatch.setattr(cluster.backend, "why_unsupported", lambda need: need not in WORKLOADS["keys"].needs)
+    assert load.choices()[0] == "keys"
+    assert "mixed" not in load.choices()
+    cluster.backend.chosen_workload = replace(WORKLOADS["keys"], name="own")
+    assert load.choices()[0] == "own"
 
 
 def test_unknown_workload_is_rejected(cluster: SimulatedCluster) -> None:

@@ -8,9 +8,10 @@ import os
 import socket
 import threading
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
-from unittest.mock import MagicMock
+from unittest.mock import ANY, MagicMock
 
 import msgspec
 import pytest
@@ -24,9 +25,10 @@ from bench.control import handover, registry
 from bench.control.api import ControlServer, control_app
 from bench.control.client import send_command
 from bench.control.commands import CommandHandler, Commands
-from bench.core.timeline import FaultBegan, select
+from bench.core import steps
+from bench.core.timeline import FaultBegan, UserCommand, select
 from faults.errors import UserError
-from faults.kinds import Cut, Delay
+from faults.kinds import Cut, Delay, Kill, Pause
 from faults.links import Link, Mode
 from faults.network.http_client import HttpClient, HttpResponse
 from faults.processes.managed import allow_open_files
@@ -163,9 +165,9 @@ def test_server_responds_although_the_bench_has_many_files_open() -> None:
         server.stop()
 
 
-def simulated_commands() -> tuple[Commands, Any]:
+def simulated_commands(size: int = 3) -> tuple[Commands, Any]:
     """Return commands on a simulated cluster that has the few live parts which they need."""
-    cluster: Any = SimulatedCluster(plan(3))
+    cluster: Any = SimulatedCluster(plan(size))
     cluster.backend.recording, cluster.backend.warnings, cluster.backend.links.scan_bypasses = (
         MagicMock(),
         [],
@@ -239,6 +241,157 @@ def test_heal_also_starts_nodes_as_the_method_does(command: str, running: list[s
     started = ", ".join(running[:-1])
     assert run(command) == f"healed: {started}, n1->n3\nrunning again: {started}"
     assert list(filter(cluster.is_running, cluster.nodes)) == running
+
+
+def recorded(cluster: SimulatedCluster) -> list[steps.Command]:
+    return [step for record in select(cluster.timeline, UserCommand) for step in record.commands]
+
+
+ISOLATE_N1 = ("cut", {"fault": Cut(sources=("n1",))})
+KILL_N1 = ("inject", {"fault": Kill("n1")})
+PAUSE_N1 = ("inject", {"fault": Pause("n1")})
+Request = tuple[str, dict[str, Any]]
+
+
+@pytest.mark.parametrize(
+    ("earlier", "repeated"),
+    [
+        ([], KILL_N1),
+        ([], PAUSE_N1),
+        ([], ISOLATE_N1),
+        ([], ("inject", {"fault": Cut(sources=("n1",))})),
+        ([], ("inject", {"fault": Delay(sources=("n1",), latency_ms=20)})),
+        ([], ("partition", {"groups": "n1 n2,n3"})),
+        ([], ("workload", {"workload": "keys"})),
+        ([KILL_N1], ("restart", {"nodes": ["n1"]})),
+        ([KILL_N1], ("heal", {})),
+        ([PAUSE_N1], ("resume", {"nodes": ["n1"]})),
+        ([ISOLATE_N1], ("rejoin", {"node": "n1"})),
+        ([ISOLATE_N1], ("uncut", {"links": [("n1", "n2")]})),
+    ],
+)
+def test_two_equal_requests_at_once_are_one_action(
+    earlier: list[Request], repeated: Request, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    commands, cluster = simulated_commands()
+    for name, arguments in earlier:
+        send(commands, name, **arguments)
+    name, arguments = repeated
+    both_act = threading.Barrier(2)
+    supports = cluster.backend.supports
+
+    def wait_for_the_other(need: str) -> bool:
+        with contextlib.suppress(threading.BrokenBarrierError):
+            both_act.wait(0.2)
+        return bool(supports(need))
+
+    # A command calls this after it has decided to act, and before it does.
+    monkeypatch.setattr(cluster.backend, "supports", wait_for_the_other)
+    monkeypatch.setattr(cluster.backend, "_thread", ANY)  # The simulator refuses other threads.
+    with ThreadPoolExecutor(2) as threads:
+        requests = [threads.submit(send, commands, name, **arguments) for _ in range(2)]
+    errors = [error for request in requests if (error := request.exception())]
+    assert [isinstance(error, ValueError) for error in errors] in ([], [True]), errors
+    assert len(recorded(cluster)) == len(earlier) + 1
+
+
+def test_a_fault_that_differs_from_the_active_one_is_injected(interactive: Interactive) -> None:
+    run, cluster = interactive
+    lines = ["cut n1 n2", "isolate n1", "isolate n1 --mode hold", "delay n1 20ms", "delay n1 30ms", "pause n1"]
+    for line in lines:
+        assert run(line) == run(line)
+    assert len(recorded(cluster)) == len(lines)
+
+
+def test_only_the_command_line_restarts_a_running_node() -> None:
+    commands, cluster = simulated_commands()
+    with pytest.raises(UserError, match="n1 is up already"):
+        send(commands, "restart", nodes=["n1"], only_if_down=True)
+    send(commands, "restart", nodes=["n1"])
+    send(commands, "restart", nodes=["n1"])
+    assert recorded(cluster) == [steps.Restart("n1")] * 2
+
+
+N1_TO_N2, N2_TO_N1 = Link("n1", "n2"), Link("n2", "n1")
+
+
+@pytest.mark.parametrize(
+    "earlier",
+    [
+        [],
+        [Cut(sources=("n1", "n2"), mode=Mode.HOLD)],
+        [Cut(sources=("n2",))],
+        [Cut(links=(N2_TO_N1,)), Delay(sources=("n1",), latency_ms=20)],
+    ],
+)
+def test_rejoin_restores_the_links_from_before_the_isolation(earlier: list[Cut | Delay]) -> None:
+    commands, cluster = simulated_commands(5)
+    for fault in earlier:
+        send(commands, "inject", fault=fault)
+    before = cluster.network.state()
+    send(commands, "cut", fault=Cut(sources=("n1",)))
+    assert all(cluster.network.state()[Link(node, "n1")].cut for node in cluster.others("n1"))
+    send(commands, "rejoin", node="n1")
+    assert cluster.network.state() == before
+
+
+def cut_pairs(cluster: SimulatedCluster) -> set[str]:
+    return {"".join(sorted(link)) for link, state in cluster.network.state().items() if state.cut}
+
+
+@pytest.mark.parametrize(("node", "left"), [("n1", {"n1n2", "n2n3"}), ("n2", {"n1n2", "n1n3"}), ("n3", {"n1n2"})])
+def test_rejoin_leaves_another_node_isolated(node: str, left: set[str]) -> None:
+    commands, cluster = simulated_commands()
+    send(commands, "cut", fault=Cut(sources=("n1",)))
+    send(commands, "cut", fault=Cut(sources=("n2",)))
+    send(commands, "rejoin", node=node)
+    assert cut_pairs(cluster) == left
+
+
+def test_a_healed_cut_does_not_outlast_a_rejoin() -> None:
+    commands, cluster = simulated_commands()
+    send(commands, "partition", groups="n1,n2 n3")
+    send(commands, "heal")
+    send(commands, "cut", fault=Cut(sources=("n1",)))
+    send(commands, "rejoin", node="n1")
+    assert cut_pairs(cluster) == set()
+
+
+@pytest.mark.parametrize("second", [(N1_TO_N2,), (N1_TO_N2, N2_TO_N1)])
+def test_uncut_leaves_an_earlier_cut_of_the_other_direction(second: tuple[Link, ...]) -> None:
+    commands, cluster = simulated_commands()
+    send(commands, "cut", fault=Cut(links=(N2_TO_N1,), mode=Mode.REFUSE))
+    before = cluster.network.state()
+    send(commands, "cut", fault=Cut(links=second))
+    send(commands, "uncut", links=[N1_TO_N2, N2_TO_N1])
+    assert cluster.network.state() == before
+
+
+@pytest.mark.parametrize(
+    "groups", ["n1,n2 n3", " n1 , n2  n3", "n1,n2|n3", "{n1 n2} | {n3}", "{n1, n2} {n3}", "partition: {n1 n2} | {n3}"]
+)
+def test_partition_takes_each_notation_and_replaces_an_earlier_one(groups: str) -> None:
+    commands, cluster = simulated_commands()
+    send(commands, "partition", groups="n1 n2,n3")
+    send(commands, "partition", groups=groups)
+    assert cut_pairs(cluster) == {"n1n3", "n2n3"}
+
+
+@pytest.mark.parametrize(
+    ("groups", "error"),
+    [
+        ("n9", "at least two groups"),
+        ("n1,n2|", "at least two groups"),
+        ("n1 n9", "there is no node n9"),
+        ("n1 n1,n2", "n1 cannot be on two sides"),
+        ("n1,,n2 n3", "has an empty node name"),
+    ],
+)
+def test_an_invalid_partition_is_refused(groups: str, error: str) -> None:
+    commands, cluster = simulated_commands()
+    with pytest.raises(ValueError, match=error):
+        send(commands, "partition", groups=groups)
+    assert recorded(cluster) == []
 
 
 def test_response_includes_only_new_warnings() -> None:

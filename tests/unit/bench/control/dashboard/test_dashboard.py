@@ -11,9 +11,12 @@ from unittest.mock import MagicMock
 import pytest
 from flask.testing import FlaskClient
 
+from bench.backends.live.waiting import wait_until
 from bench.backends.simulated.backend import SimulatedCluster
 from bench.checkers.availability import write_gaps
 from bench.control.api import control_app
+from bench.control.dashboard import open_pages
+from bench.control.dashboard.open_pages import OpenPages
 from bench.control.dashboard.pages import cluster_blueprint, with_cache
 from bench.control.dashboard.recent import TAIL_BYTES, WINDOW_S, RecentActivity
 from bench.workloads.key_value.requests import Put
@@ -89,7 +92,7 @@ def client(calls: Calls) -> FlaskClient:
     events = [(1, 0.5, "n1", "<script>"), (2, 1.0, "bench", "kills n1")]
     commands = MagicMock(status=lambda **_: calls())
     commands.feed.after = lambda number: events[number:]
-    blueprint = cluster_blueprint(MagicMock(), commands)
+    blueprint = cluster_blueprint(MagicMock(), commands, OpenPages())
     return control_app("secret", {}, blueprint).test_client()
 
 
@@ -122,6 +125,36 @@ def test_poll_returns_events_after_the_given_number(client: FlaskClient) -> None
     whole = client.get("/poll", headers=TOKEN).get_json()
     assert whole == {"version": 1, "events": [[1, 0.5, "n1", "<script>"], [2, 1.0, "bench", "kills n1"]]}
     assert client.get("/poll?after=1", headers=TOKEN).get_json()["events"] == [[2, 1.0, "bench", "kills n1"]]
+
+
+def test_poll_after_a_command_has_a_new_status(calls: Calls) -> None:
+    commands = MagicMock(status=lambda **_: calls())
+    commands.feed.after = lambda _: []
+    client = control_app("secret", {}, cluster_blueprint(MagicMock(), commands, OpenPages())).test_client()
+    client.get("/poll", headers=TOKEN)
+    commands.last_change = object()
+    assert client.get("/poll", headers=TOKEN).get_json()["version"] == 2
+
+
+def test_the_end_waits_for_each_open_page(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(open_pages, "CLOSED_AFTER_S", DAY_S)
+    pages = OpenPages()
+    assert pages.admit("first")
+    assert pages.admit("second")
+    ending = threading.Thread(target=pages.announce_end, daemon=True)
+    ending.start()
+    wait_until(lambda: not pages.admit("first"), "the first page gets the news")
+    ending.join(0.1)
+    assert ending.is_alive()
+    assert not pages.admit("second")
+    ending.join()
+
+
+def test_the_end_does_not_wait_for_a_closed_page(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(open_pages, "CLOSED_AFTER_S", 0.01)
+    pages = OpenPages()
+    pages.admit("closed")
+    pages.announce_end()
 
 
 # The last minute

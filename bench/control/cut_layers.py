@@ -1,0 +1,55 @@
+"""The user's overlapping cuts, so that the live page can undo one of them."""
+
+from collections.abc import Collection, Sequence, Set
+
+from faults import cuts
+from faults.links import Link
+
+
+class CutLayers:
+    """The links of each cut that is still in effect, oldest first. Not thread-safe.
+
+    The injector cannot tell which links an undo must leave cut, because there a new cut replaces an earlier one.
+    Each method takes `cut`, the links that are cut before its change.
+    """
+
+    def __init__(self) -> None:
+        self._layers: list[set[Link]] = []
+
+    def add(self, links: Collection[Link], cut: Set[Link]) -> None:
+        self._update(cut)
+        new = set(links)
+        self._layers = [*(layer for layer in self._layers if layer != new), new]
+
+    def undo(self, links: Sequence[Link], cut: Set[Link]) -> set[Link]:
+        """Take `links` out of the latest cut of the first of them, and return the links to heal.
+
+        Those that another cut has too stay cut, unless nothing would change then.
+        """
+        self._update(cut)
+        layer = next((layer for layer in reversed(self._layers) if links[0] in layer), set())
+        undone = layer.intersection(links)
+        layer -= undone
+        return undone.difference(*self._layers) or undone
+
+    def rejoin(self, endpoint: str, nodes: Sequence[str], cut: Set[Link]) -> set[Link]:
+        """Remove the cut that isolates a node or application, and return the links to heal.
+
+        If other cuts isolate it, return its links to the nodes that are not isolated, or else to all.
+        """
+        around = cuts.isolate(endpoint, nodes)
+        if not around <= cut:
+            return set()
+        self._update(cut)
+        own = [layer for layer in self._layers if around <= layer and all(endpoint in link for link in layer)]
+        self._layers = [layer for layer in self._layers if layer not in own]
+        if freed := set[Link]().union(*own).difference(*self._layers):
+            return freed
+        connected = [node for node in nodes if endpoint in nodes and not cuts.isolate(node, nodes) <= cut]
+        return set(cuts.isolate(endpoint, connected) if connected else around)
+
+    def _update(self, cut: Set[Link]) -> None:
+        """Drop the links that were healed, and add those that a test or a trigger has cut."""
+        layers = [layer.intersection(cut) for layer in self._layers]
+        unknown = set(cut).difference(*layers)
+        self._layers = [layer for layer in (*layers, unknown) if layer]
