@@ -86,7 +86,8 @@ class ClientLanes:
                 yield self._aggregate(list(group))
 
     def _bar(self, op: Operation) -> Span:
-        text = f"client {op.client} {phrases.operation(op)}, {phrases.time_span(op.invoked_s, op.completed_s)}"
+        described = phrases.operation(phrases.focused(op, self._objects))
+        text = f"client {op.client} {described}, {phrases.time_span(op.invoked_s, op.completed_s)}"
         return Span(op.invoked_s, min(op.completed_s, self._to_s), _style(op), text)
 
     def _aggregate(self, operations: Sequence[Operation]) -> Span:

@@ -1,12 +1,13 @@
 """The check of a stored run or a running cluster, for the `check` command."""
 
 import re
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from bench.control import registry
 from bench.control.client import find, send_command
 from bench.control.registry import DEFAULT_NAME
-from bench.core.verdict import Verdict, combined, distinct_violations
+from bench.core.verdict import CheckResult, Verdict, combined, distinct_violations, signature
 from bench.report import terminal
 from bench.report.console import VERDICT_COLOURS, console, describe_split_brain, print_lines
 from bench.runs import interactive, store
@@ -59,8 +60,7 @@ def check_run(run: StoredRun, system: SystemSpec | None) -> Verdict:
         if not distinct:
             lines += terminal.service_warnings(run.evidence())
     if stored:
-        changed = [found for found in stored.all if found not in results]
-        lines += [f"originally {found.verdict} {found.check}: {found.reason}" for found in changed]
+        lines += _original_results(stored.all, results)
     print_lines(out, "\n".join(f"  {line}" for line in lines))
     if run.manifest.machine.code != code_digest():
         print_lines(out, "the run was recorded by another version of the bench")
@@ -74,6 +74,17 @@ def check_run(run: StoredRun, system: SystemSpec | None) -> Verdict:
             interactive.store_case(store.with_results(run, rechecked))
     print_lines(out, comparison, beside=f"[{VERDICT_COLOURS[verdict]}]{terminal.verdict_text(run, verdict)}[/]")
     return verdict
+
+
+def _original_results(stored: Sequence[CheckResult], results: Sequence[CheckResult]) -> Iterator[str]:
+    """Yield a line for each stored result whose verdict has changed, and for each violation that has another name."""
+    verdicts = {(found.check, found.verdict) for found in results}
+    names = {str(signature(found)) for found in results}
+    for found in stored:
+        if (found.check, found.verdict) not in verdicts:
+            yield f"originally {found.verdict} {found.check}: {found.reason}"
+        elif found in distinct_violations(stored) and str(signature(found)) not in names:
+            yield f'originally {found.verdict} {found.check} under the name "{signature(found)}"'
 
 
 def _leaders_note(run: StoredRun) -> str:

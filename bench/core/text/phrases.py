@@ -12,7 +12,7 @@ import msgspec
 from bench.core.analysis.periods import describe_state
 from bench.core.operations import Access, Operation, Outcome, Response
 from faults.links import Link
-from faults.phrases import listed, some_of
+from faults.phrases import listed
 
 SLOW_S = 0.05
 """Operations that take at least this long are shown with their latency."""
@@ -21,6 +21,8 @@ MAX_VALUE_CHARS = 40
 PART_CHARS = 10
 """The length of each part of a cut value: its beginning, its end, and the place at which it differs from another."""
 MAX_KEYS_SHOWN = 4
+MAX_WRONG_KEYS = 2
+"""A fractured read has two keys that contradict each other. Other anomalies have one."""
 NOT_IN_XML = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
 """Characters that XML 1.0 does not allow (production 2)."""
 
@@ -52,12 +54,14 @@ def cited_operation(op: Operation, cited: Iterable[Operation], objects: Sequence
 
 
 def focused(op: Operation, objects: Sequence[str]) -> Operation:
-    """Return the operation for display, with these objects first in its request and in its result."""
-    wanted = [name for name in objects if name in op.request.objects]
+    """Return the operation for display, beginning with the first `objects`. A long result has only their values."""
+    wanted = [name for name in objects[:MAX_WRONG_KEYS] if name in op.request.objects]
     if not wanted or len(op.request.objects) == 1:
         return op
     response = op.response
-    if isinstance(response.result, dict):
+    if isinstance(response.result, dict) and len(op.request.objects) > MAX_KEYS_SHOWN:
+        response = response._replace(result={name: response.result.get(name) for name in wanted})
+    elif isinstance(response.result, dict):
         response = response._replace(result=dict.fromkeys(wanted) | response.result)
     return msgspec.structs.replace(op, request=op.request.starting_with(wanted), response=response)
 
@@ -103,7 +107,8 @@ def outcome_counts(operations: Sequence[Operation]) -> str:
 
 def _result_text(result: object) -> str:
     if isinstance(result, dict):
-        return some_of([_pair(str(name), value) for name, value in result.items()], MAX_KEYS_SHOWN)
+        pairs = (_pair(str(name), value) for name, value in result.items())
+        return ", ".join(pairs) if len(result) <= MAX_KEYS_SHOWN else f"{len(result)} values"
     return "" if result is None else short(str(result))
 
 

@@ -51,6 +51,16 @@ class BoundedRead(NamedTuple):
     last: float
     """`first` and `last` bound the indexes or times at which all keys had their values."""
 
+    @property
+    def newest_key(self) -> str:
+        """The key whose value was written last, which sets `first`."""
+        return max(self.spans, key=lambda key: self.spans[key].first)
+
+    @property
+    def oldest_key(self) -> str:
+        """The key whose value was overwritten first, which sets `last`."""
+        return min(self.spans, key=lambda key: self.spans[key].last)
+
 
 def stale_reads_were_written(evidence: Evidence) -> CheckResult:
     """Check that each local read returns the value of a write that may have taken effect by then."""
@@ -114,8 +124,9 @@ def reads_never_go_back(evidence: Evidence) -> CheckResult:
         if former is not None and read.last < former.first:
             reason = f"{read.operation.node} returned a value written {_at(former.first, evidence)}, "
             reason += f"then one last valid {_at(read.last, evidence)}"
-            result = violation(check, reason, former.operation, read.operation).named(Anomaly.NON_MONOTONIC_READ)
-            return replace(result, is_secondary=True)
+            keys = read.oldest_key, former.newest_key
+            result = violation(check, reason, focused(former.operation, keys), focused(read.operation, keys))
+            return replace(result.named(Anomaly.NON_MONOTONIC_READ), is_secondary=True)
     count = sum(read.first > 0 for read in reads)
     return passed(check, count, f"{counted(count, 'read')}, monotonic on each node", f"no read {WITH_BOUND}")
 
@@ -127,8 +138,8 @@ def batch_reads_are_atomic(evidence: Evidence) -> CheckResult:
     reads = [read for read in _bounded_reads(evidence, GetAll) if not is_excluded(read.operation)]
     for read in reads:
         if read.first > read.last:
-            newer = max(read.spans, key=lambda key: read.spans[key].first)
-            older = min(read.spans, key=lambda key: read.spans[key].last)
+            newer = read.newest_key
+            older = read.oldest_key
             reason = f"{read.operation.node} returned a value of {short(newer)!r} written {_at(read.first, evidence)}, "
             reason += f"together with a value of {short(older)!r} that was last current {_at(read.last, evidence)}"
             result = violation(check, reason, focused(read.operation, (older, newer)))

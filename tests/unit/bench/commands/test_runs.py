@@ -19,9 +19,10 @@ from bench.core.case import Case
 from bench.core.evidence import Evidence
 from bench.core.steps import Steps, Wait
 from bench.core.timeline import Killed
-from bench.core.verdict import CheckResult, Verdict
+from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.core.violation import FailureSignature, StoredViolation
 from bench.runs import store
+from bench.runs.checking import recheck
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import CheckResults
 from bench.scenarios import test_basics
@@ -212,6 +213,21 @@ def test_check_shows_original_finding_when_it_differs(runs: Path, monkeypatch: p
     assert "  INVALID traces_follow_raft: they do not" in lines
     assert lines[-2].strip().startswith("originally VALID traces_follow_raft: ")
     assert lines[-1] == "INVALID, originally: VALID"
+
+
+def test_check_gives_only_the_former_name_of_a_renamed_violation(runs: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def name(anomaly: Anomaly) -> None:
+        found = CheckResult("traces_follow_raft", Verdict.INVALID, "the details").named(anomaly)
+        monkeypatch.setitem(BUILT_IN, found.check, replace(BUILT_IN[found.check], check=lambda _: found))
+
+    folder = stored_run(runs)
+    name(Anomaly.LOST_WRITE)
+    run = store.read(folder)
+    store.with_results(run, recheck(run))
+    name(Anomaly.STALE_READ)
+    output = bench("check", "last").output
+    assert 'originally INVALID traces_follow_raft under the name "lost write"' in output
+    assert "lost write: " not in output
 
 
 def test_check_of_a_cluster_that_is_up_stores_nothing(runs: Path) -> None:

@@ -111,5 +111,5 @@ def test_request_error_states_whether_it_took_effect(sent: Request, response: Re
 def test_a_wrong_read_of_many_keys_begins_with_the_wrong_one(found: dict[str, str], shown: str) -> None:
     response = Response(Outcome.OK, result=dict.fromkeys("abcde", "1") | found)
     read = Operation(0, "n1", GetAll(tuple("abcdez")), response, 0, 0)
-    expected = f"to n1: get z, a, b, c and 2 more: ok, {shown}, a = 1, b = 1, c = 1 and 2 more"
+    expected = f"to n1: get z, a, b, c and 2 more: ok, {shown}"
     assert cited_operation(read, [read], ["z"]) == expected
