@@ -9,7 +9,8 @@
 * `static/topology.js` draws the nodes and their links at one moment.
 * `page` renders the HTML and stores it.
 * `terminal`, `brief` (one screen) and `link_matrix` produce plain text. `console` and `progress` print it.
-* `stacks` selects stuck threads. `log_excerpts` selects relevant log lines.
+* `stacks` selects stuck threads. `log_excerpts` quotes the lines of `stored_log` that `log_ranking` or `panics`
+  selects.
 * `generated_test` turns a run into a pytest file. `export` writes a copy without secrets, as a bug report.
 
 Rules:

@@ -12,8 +12,8 @@ from bench.core.steps import Steps
 from bench.core.verdict import CheckResult, Verdict, distinct_violations, first_violation
 from bench.report.causes import Explanation, explain
 from bench.report.chart import chart_of
-from bench.report.log_excerpts import read_log
 from bench.report.shapes import Chart
+from bench.report.stored_log import read_log
 from bench.runs.store import StoredRun
 
 

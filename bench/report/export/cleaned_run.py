@@ -18,7 +18,7 @@ from bench.core.steps import Spawn
 from bench.core.timeline import ApplicationStarted, Logged, Record, ShutDown, UserCommand
 from bench.core.verdict import CheckResult, combined, first_violation
 from bench.report.export.redaction import Redactor, map_texts, stored_secrets
-from bench.report.log_excerpts import headed_lines
+from bench.report.stored_log import headed_lines
 from bench.runs import checking, store
 from bench.runs.failed_test import PytestRecord, read_record, write_record
 from bench.runs.manifest import ROOT, Manifest, RunKind

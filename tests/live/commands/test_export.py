@@ -13,7 +13,7 @@ from click.testing import CliRunner, Result
 
 from bench.commands.main import cli
 from bench.core.case import Case, PlannedRound, Rounds
-from bench.report.log_excerpts import read_log
+from bench.report.stored_log import read_log
 from bench.runs import case_file, store
 from bench.runs.manifest import ROOT, RunKind
 from bench.runs.result import Run

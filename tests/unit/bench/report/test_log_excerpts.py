@@ -9,8 +9,9 @@ from bench.core.case import PlannedRound
 from bench.core.evidence import Evidence, LogLine
 from bench.core.timeline import Ready, Record, RecoveryFinished, RoundEnded, ScenarioEnded, Started
 from bench.core.verdict import CheckResult, Verdict
-from bench.report import log_excerpts
-from bench.report.log_excerpts import node_excerpt, read_log
+from bench.report import stored_log
+from bench.report.log_excerpts import node_excerpt
+from bench.report.stored_log import read_log
 from bench.runs.store import LOG, SECRETS
 from faults.kinds import FailedFsync, Pause
 from tests import recorded_runs
@@ -107,7 +108,7 @@ def test_tls_noise_and_the_errors_of_a_successful_start_do_not_hide_a_warning() 
 def test_a_large_log_is_quoted_without_being_held_in_memory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, result: CheckResult
 ) -> None:
-    monkeypatch.setattr(log_excerpts, "MAX_LOADED_BYTES", 0)
+    monkeypatch.setattr(stored_log, "MAX_LOADED_BYTES", 0)
     run = recorded_runs.crash(tmp_path)
     messages = [*(f"appended entry {index}" for index in range(40_000)), "panic: wrong password hunter2hunter2"]
     (run.folder / LOG).write_text("".join(f"n1     49.0000 INFO    log: {message}\n" for message in messages))
