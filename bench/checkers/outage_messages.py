@@ -36,9 +36,13 @@ from faults.phrases import in_term, listed
 MAX_RESPONSES = 4
 NEEDS_PAUSED_NODE = 'if writes need the paused nodes by design, add to the system config: unsupported = ["pause"]'
 SLOW_ELECTION = (
-    "the deadline for a failover is {:g} s; if the system's election timeout is about that long, shorten it, "
-    "or raise timeout_scale in the system config"
+    "the deadline for a failover is {:g} s; if the logs show no failed attempt at one, the system's election timeout "
+    "may be too long: shorten it, or raise timeout_scale in the system config"
 )
+LONGEST_FAILOVER_S = 45
+"""The slowest default settings, those of Sentinel and Patroni, replace a leader within this time."""
+FAILED_ELECTIONS = 2
+"""This many new terms show that the election timeout has expired repeatedly. One may be a split vote."""
 DURATION = re.compile(r" after [\d.]+ s")
 """The part of an error that differs between otherwise equal responses."""
 LIMIT_MARGIN = 1.2
@@ -68,7 +72,7 @@ def with_responses_and_advice(outage: Outage, evidence: Evidence) -> CheckResult
     """Return the outage's result with the nodes' responses and, where safe, how to tolerate it in the system config."""
     causes = _likely_causes(outage, evidence)
     result = _with_responses(outage, evidence)
-    if _awaits_election(outage, evidence):
+    if _awaits_election(outage, evidence) and _may_be_slow_election(outage, evidence):
         result = replace(result, advice=(SLOW_ELECTION.format(evidence.settings.deadline_s),))
     ended_s = outage.since_s + outage.lasted_s
     is_undecided = evidence.guarantees.get("by_design") != "nothing-else"
@@ -163,6 +167,25 @@ def _awaits_election(outage: Outage, evidence: Evidence) -> bool:
     if last_leader is None or last_leader in outage.result.nodes:
         return False
     return leaders_between(evidence, outage.due_s, outage.due_s).isdisjoint(outage.result.nodes)
+
+
+def _may_be_slow_election(outage: Outage, evidence: Evidence) -> bool:
+    """Return whether a long election timeout can explain that the outage's nodes had no leader at the deadline.
+
+    It cannot if they held one election after another, or found no leader in more time than slow systems need.
+    """
+    nodes = outage.result.nodes
+    statuses = [status for status in evidence.records(Status) if status.node in nodes]
+    terms = {(status.key, status.term) for status in statuses if status.at_s <= outage.due_s and status.term}
+    terms -= {(status.key, status.term) for status in statuses if status.at_s <= outage.since_s}
+    if max(Counter(key for key, _ in terms).values(), default=0) >= FAILED_ELECTIONS:
+        return False
+    ended_s = min(outage.since_s + outage.lasted_s, evidence.end_s)
+    periods = cluster_fault_periods(evidence)
+    healed_s = min([ended_s, *(period.until_s for period in periods if period.until_s >= outage.due_s)])
+    if not leaders_between(evidence, outage.due_s, healed_s).isdisjoint(nodes):
+        return True
+    return awake_between(evidence.timeline, outage.since_s, healed_s) < LONGEST_FAILOVER_S
 
 
 def _has_failed_on_bare_majority(outage: Outage, evidence: Evidence) -> bool:

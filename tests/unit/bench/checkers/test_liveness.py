@@ -160,6 +160,25 @@ def test_only_a_missing_successor_gets_advice_on_the_election_timeout(leader: st
     assert any("10 s" in line and "election timeout" in line for line in result.advice) == is_advised
 
 
+@pytest.mark.parametrize(
+    ("terms", "healed_s", "elected_s", "is_advised"),
+    [((2, 3), 30, None, True), ((2, 3, 4), 30, None, False), ((), 60, 61, False), ((), 70, 55, True)],
+    ids=["one election", "repeated elections", "no leader in a minute", "a late leader"],
+)
+def test_the_election_timeout_is_not_blamed_for_a_failover_that_cannot_succeed(
+    terms: tuple[int, ...], healed_s: int, elected_s: int | None, is_advised: bool
+) -> None:
+    statuses = [Status(0.5 + 4 * step, "n1", 0.5 + 4 * step, "Follower", term) for step, term in enumerate(terms)]
+    if elected_s:
+        statuses.append(Status(elected_s, "n1", elected_s, "Leader", 3))
+    starts = [Started(0.0, node) for node in THREE]
+    old_leader = [Status(0.5, "n3", 0.5, "Leader", 2), *active(Pause("n3"), 1, healed_s)]
+    timeline = in_order(*starts, *old_leader, *statuses, ScenarioEnded(healed_s + 5))
+    result = availability(Evidence(tuple(requests(2, healed_s)), {}, timeline))
+    assert result.verdict is Verdict.OUTAGE
+    assert any("election timeout" in line for line in result.advice) == is_advised
+
+
 def test_leaderless_majority_fails_at_the_deadline() -> None:
     result = check()
     assert result.verdict == Verdict.OUTAGE
