@@ -11,7 +11,7 @@ from bench.core.evidence import Evidence, LogLine
 from bench.core.text.phrases import error, without_middle
 from bench.core.timeline import Started
 from bench.core.verdict import CheckResult, Verdict
-from bench.report.log_ranking import NewLine, new_lines, suspected_fault_s, with_node_first
+from bench.report.log_ranking import NewLine, new_lines, roles_at, select, suspected_fault_s
 from bench.report.panics import PANIC_WINDOW_S, STACK_LINES, around_panic, last_lines, lines_of_process
 from bench.report.stored_log import read_log
 from bench.runs.store import StoredRun
@@ -94,17 +94,17 @@ def node_excerpt(log: Iterable[LogLine], evidence: Evidence, result: CheckResult
         return _crash_excerpt(log, evidence, result.nodes[0], until_s, limit)
     fault_s = suspected_fault_s(evidence, result, until_s)
     read_until_s = until_s + LATE_OUTPUT_S if until_s < evidence.end_s else until_s
-    ranked = new_lines((line for line in log if line.node in nodes and line.at_s <= read_until_s), evidence, fault_s)
+    of_nodes = (line for line in log if line.node in nodes and line.at_s <= read_until_s)
+    is_wrong_result = result is not None and result.verdict is Verdict.INVALID
+    ranked = new_lines(of_nodes, evidence, fault_s, None if is_wrong_result else until_s)
     if not ranked:
         return Excerpt({})
-    most_severe = ranked[0].line
-    if result and result.verdict is Verdict.OUTAGE and result.nodes:
-        ranked = with_node_first(ranked, result.nodes[0], (limit or LINES) * 2 // 3)
-    shown = sorted(ranked[: limit or LINES], key=lambda new: new.line.at_s)
+    selected = select(ranked, roles_at(until_s, evidence, result), limit or LINES)
+    shown = sorted(selected, key=lambda new: new.line.at_s)
     heading = "distinct log lines" if fault_s is None else f"new log lines since the fault at {fault_s:.4f}"
     if len(shown) < len(ranked):
-        heading += f" ({len(shown)} of {len(ranked)}, preferring errors)"
-    return Excerpt({heading: list(map(_with_count, shown))}, most_severe.at_s, [new.line for new in shown])
+        heading += f" ({len(shown)} of {len(ranked)}, the likeliest causes)"
+    return Excerpt({heading: list(map(_with_count, shown))}, ranked[0].line.at_s, [new.line for new in shown])
 
 
 def _crash_excerpt(log: Iterable[LogLine], evidence: Evidence, node: str, crashed_s: float, limit: int) -> Excerpt:

@@ -1,38 +1,42 @@
-"""The kinds of log lines that are new since a fault, the most severe first.
+"""The kinds of log lines that are new since a fault, in the order in which they are likely to name a failure's cause.
 
-A line is new if its pattern is: its words, without numbers, IDs and paths. Access logs and heartbeats have the same
-patterns before and after a fault, so they drop out however many they are.
+Access logs and heartbeats have the same patterns before and after a fault, so they drop out however many they are.
+The log is read once, and only one line of each kind is kept.
 """
 
-import re
+import bisect
+import math
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import lru_cache
 from typing import NamedTuple
 
-from bench.checkers.logs import COLOUR, LogPatterns
+from bench.checkers.logs import CAUSE
 from bench.checkers.notes import causes_since_s
-from bench.core.analysis.errors import WORD
-from bench.core.analysis.periods import fault_periods
+from bench.core.analysis.periods import disturbances, fault_periods
 from bench.core.evidence import Evidence, LogLine
-from bench.core.timeline import Ready
-from bench.core.verdict import CheckResult
+from bench.core.timeline import Ready, Started, Status
+from bench.core.verdict import CheckResult, Verdict
+from bench.report.log_patterns import LOST_PEER, NETWORK, Severity, pattern_of, severity_of
 
-DIGITS_TO_ONE = bytes.maketrans(b"0123456789", b"1111111111")
-MAX_COMPARED_CHARS = 500
-JSON_MESSAGE = re.compile(r'"@?(?:level|msg|message|err|error)": ?"([^"\\]*(?:\\.[^"\\]*)*)')
-STACK_FRAME = re.compile(r"\t|\s\s+[a-zF]|Traceback |goroutine \d+ |created by |\S+\((\W*0x.*|\.\.\.)?\)$")
-"""The lines of a stack trace in Java, Node.js, Python or Go, except for its error."""
-ERROR = re.compile(r"(?i)fatal|erro|\berr\b|exception")
-WARNING = re.compile(
-    r"(?i)warn|fail(?!over)|cannot|can t|could ?n|unable|invalid|unexpected|mismatch|missing|reject|giving up"
-    r"|truncat|discard|roll(ing )?back"
-)
-UNREACHABLE = re.compile(
-    r"(?i)connect|dial|socket|stream|broken ?pipe|time(d )?out|deadline|unreachable|handshake|\b(tls|ssl)\b"
-)
-"""A correct node logs these errors at every cut or kill."""
+RECONNECT_S = 2.0
+"""A node may report a lost peer for this long after the peer has returned."""
+MIN_RECURRENCE_S = 1.0
+"""Lines within this time are one event, such as the same error for each peer."""
+SAME_RECORD_S = 0.1
+"""An exception within this time of a node's previous line belongs to that line."""
+RECURRENCE_BONUS = 2
+"""For a kind of line that was still being logged in the second half of the time since it first appeared."""
+NETWORK_PENALTY = 1.5
+"""For a line about connections or timeouts, which is more often an effect than a cause."""
+WRAPPER_PENALTY = 1.5
+"""For a line that only introduces an exception, as in "Unexpected error:"."""
+REPEAT_PENALTY = 2
+"""For a kind of line that the cluster has survived after an earlier fault."""
+SIMILAR_SHARE = 0.6
+"""Two kinds of lines say the same if they have this share of their words in common."""
+STUCK = "stuck node"
+"""The role of the node that should have served in an outage. Even its plain lines matter."""
 
 
 class NewLine(NamedTuple):
@@ -42,7 +46,10 @@ class NewLine(NamedTuple):
     """The number of lines with that pattern, by node."""
     is_repeat: bool
     """Whether the pattern has also followed a fault of an earlier round or test."""
-    severity: int
+    is_explained: bool
+    """Whether it only reports a lost peer, at times when a node was down or had a fault."""
+    score: float
+    pattern: str
 
 
 @dataclass(slots=True)
@@ -50,32 +57,15 @@ class _Occurrences:
     """The lines of one pattern."""
 
     first_s: float
+    is_exception: bool
+    last_s: float = 0.0
     precedes_fault: bool = False
     since_fault: LogLine | None = None
     """The first line since the fault."""
     nodes: Counter[str] = field(default_factory=Counter)
     """The number of lines since the fault, by node."""
-
-
-def _by_pattern(log: Iterable[LogLine], fault_s: float) -> dict[str, _Occurrences]:
-    by_pattern: dict[str, _Occurrences] = {}
-    for line in log:
-        pattern = _cached_pattern(line.message)
-        if not pattern:
-            continue
-        seen = by_pattern.get(pattern) or by_pattern.setdefault(pattern, _Occurrences(line.at_s))
-        if line.at_s < fault_s:
-            seen.precedes_fault = True
-        else:
-            seen.since_fault = seen.since_fault or line
-            seen.nodes[line.node] += 1
-    return by_pattern
-
-
-def with_node_first(ranked: Sequence[NewLine], node: str, count: int) -> list[NewLine]:
-    """Move up to `count` lines of the node that should have served to the front. The others' errors keep some room."""
-    own = [new for new in ranked if node in new.nodes][:count]
-    return [*own, *(new for new in ranked if new not in own)]
+    exception: str = ""
+    """The pattern of the exception that last followed one of these lines, as in Java and Python."""
 
 
 def suspected_fault_s(evidence: Evidence, result: CheckResult | None, until_s: float) -> float | None:
@@ -90,61 +80,122 @@ def suspected_fault_s(evidence: Evidence, result: CheckResult | None, until_s: f
     return periods[0].since_s if periods else None
 
 
-def new_lines(log: Iterable[LogLine], evidence: Evidence, fault_s: float | None) -> list[NewLine]:
-    """Return one example of each kind of log message that is new since the fault at `fault_s`, most severe first.
+def new_lines(
+    log: Iterable[LogLine], evidence: Evidence, fault_s: float | None, stuck_until_s: float | None
+) -> list[NewLine]:
+    """Return one example of each kind of log message that is new since the fault at `fault_s`, the best first.
 
     A warning or error that first followed an earlier fault counts too, because a fault may do harm only when repeated.
-    If `fault_s` is None, every kind counts, and later lines come first within a severity.
+    If `fault_s` is None, every kind counts, and later lines come first among equals.
+    Lines that recur until `stuck_until_s` are preferred. Pass None if the cluster was not stuck.
     """
     since_s = fault_s or 0.0
     healthy_until_s = min([since_s, *(period.since_s for period in fault_periods(evidence.timeline))])
     ready_s = next((ready.at_s for ready in evidence.records(Ready) if not ready.is_forming), 0.0)
+    disturbed = _disturbed_intervals(evidence)
     found = []
     for pattern, seen in _by_pattern(log, since_s).items():
-        if seen.since_fault is None or seen.first_s < healthy_until_s:
+        line = seen.since_fault
+        if line is None or seen.first_s < healthy_until_s:
             continue
-        severity = _severity(seen.since_fault.message, pattern)
+        severity = severity_of(line.message, pattern)
+        is_lost_peer = severity < Severity.PANIC and bool(LOST_PEER.search(seen.exception or pattern))
+        is_explained = is_lost_peer and _is_within(disturbed, seen.last_s)
+        if seen.precedes_fault and (is_explained or severity < Severity.WARNING):
+            continue
+        score: float = severity
+        recurred_s = seen.last_s - line.at_s
+        if stuck_until_s is not None and recurred_s >= max(MIN_RECURRENCE_S, stuck_until_s - seen.last_s):
+            score += RECURRENCE_BONUS
+        if seen.exception:
+            score -= WRAPPER_PENALTY
+        if is_lost_peer or NETWORK.search(pattern):
+            score -= NETWORK_PENALTY
         if seen.precedes_fault:
-            severity -= 2
+            score -= REPEAT_PENALTY
         if seen.first_s < ready_s:  # The cluster started despite this line.
-            severity = min(severity, 0)
-        if severity >= 0:
-            found.append(NewLine(seen.since_fault, seen.nodes, seen.precedes_fault, severity))
+            score = min(score, 0)
+        found.append(NewLine(line, seen.nodes, seen.precedes_fault, is_explained, score, pattern))
     found.sort(key=lambda new: new.line.at_s, reverse=fault_s is None)
-    return sorted(found, key=lambda new: -new.severity)
+    return sorted(found, key=lambda new: (new.is_explained, -new.score))
 
 
-def _pattern(message: str) -> str:
-    """Reduce a log message to its words, without numbers, IDs and paths, so that similar lines compare equal.
+def _by_pattern(log: Iterable[LogLine], fault_s: float) -> dict[str, _Occurrences]:
+    by_pattern: dict[str, _Occurrences] = {}
+    previous: dict[str, tuple[float, _Occurrences]] = {}
+    for line in log:
+        pattern = pattern_of(line.message)
+        if not pattern:
+            continue
+        seen = by_pattern.get(pattern)
+        if seen is None:
+            seen = by_pattern[pattern] = _Occurrences(line.at_s, is_exception=bool(CAUSE.match(line.message)))
+        if line.at_s < fault_s:
+            seen.precedes_fault = True
+            continue
+        previous_s, wrapper = previous.get(line.node, (0.0, seen))
+        if seen.is_exception and wrapper is not seen and line.at_s - previous_s <= SAME_RECORD_S:
+            wrapper.exception = pattern
+        previous[line.node] = line.at_s, seen
+        seen.since_fault = seen.since_fault or line
+        seen.last_s = line.at_s
+        seen.nodes[line.node] += 1
+    return by_pattern
 
-    For a JSON line, only the level, message and error fields are used. A stack frame has the pattern "".
+
+def _disturbed_intervals(evidence: Evidence) -> list[tuple[float, float]]:
+    """Return the disjoint intervals in which a fault or a stopped node explains a lost peer, in order."""
+    merged: list[tuple[float, float]] = []
+    periods = [*fault_periods(evidence.timeline), *disturbances(evidence)]
+    for period in sorted(periods, key=lambda period: period.since_s):
+        since_s = period.since_s
+        until_s = period.until_s + max(RECONNECT_S, evidence.restart_s)
+        if merged and since_s <= merged[-1][1]:
+            since_s, earlier_until_s = merged.pop()
+            until_s = max(until_s, earlier_until_s)
+        merged.append((since_s, until_s))
+    return merged
+
+
+def _is_within(intervals: Sequence[tuple[float, float]], at_s: float) -> bool:
+    position = bisect.bisect(intervals, (at_s, math.inf))
+    return position > 0 and at_s <= intervals[position - 1][1]
+
+
+def select(ranked: Sequence[NewLine], roles: Mapping[str, str], count: int) -> list[NewLine]:
+    """Return `count` of the `ranked` lines: the best, the best of each further role, and then the others in order.
+
+    A line that resembles a selected one comes after those, and one that the fault explains comes last.
     """
-    if STACK_FRAME.match(message):
-        return ""
-    text = COLOUR.sub("", message[:MAX_COMPARED_CHARS])
-    if text.startswith("{") and ('msg"' in text or 'message"' in text):
-        text = " ".join(JSON_MESSAGE.findall(text))
-    return " ".join(WORD.findall(text))
+    unexplained = [new for new in ranked if not new.is_explained]
+    best_of_role: dict[str, NewLine] = {}
+    for new in unexplained:
+        for node in new.nodes:
+            if new.score > 0 or roles[node] == STUCK:
+                best_of_role.setdefault(roles[node], new)
+    selected: dict[str, NewLine] = {}
+    for new in (*best_of_role.values(), *unexplained):
+        if len(selected) < count and not any(_are_similar(new.pattern, pattern) for pattern in selected):
+            selected[new.pattern] = new
+    for new in ranked:
+        if len(selected) < count:
+            selected.setdefault(new.pattern, new)
+    return list(selected.values())
 
 
-def _cached_pattern(message: str) -> str:
-    """Return the `_pattern`, which is computed once for messages that differ only in their digits."""
-    if "0x" in message or "\\" in message:  # In an address or an escaped colour, the digits matter.
-        return _pattern(message)
-    return _pattern_of_bytes(message.encode(errors="replace").translate(DIGITS_TO_ONE))
+def _are_similar(first: str, second: str) -> bool:
+    first_words = set(first.split())
+    second_words = set(second.split())
+    return len(first_words & second_words) >= SIMILAR_SHARE * len(first_words | second_words)
 
 
-@lru_cache(maxsize=4096)
-def _pattern_of_bytes(message: bytes) -> str:
-    return _pattern(message.decode())
-
-
-def _severity(message: str, pattern: str) -> int:
-    """Return 4 for a panic or corruption, 3 for an error, 2 for a warning, 1 for a network error, and else 0."""
-    if LogPatterns().search(message):
-        return 4
-    if not ERROR.search(pattern) and not WARNING.search(pattern):
-        return 0
-    if UNREACHABLE.search(pattern):
-        return 1
-    return 3 if ERROR.search(pattern) else 2
+def roles_at(until_s: float, evidence: Evidence, result: CheckResult | None) -> dict[str, str]:
+    """Return a name for each node's part in `result`: `STUCK`, or its configured role and whether it led."""
+    roles = {start.node: start.role for start in evidence.records(Started)}
+    reported = {status.node: status.role for status in evidence.records(Status) if status.at_s <= until_s}
+    for node in roles:
+        if result and result.verdict is Verdict.OUTAGE and node in result.nodes[:1]:
+            roles[node] = STUCK
+        elif reported.get(node) == "Leader":
+            roles[node] += " leader"
+    return roles

@@ -41,7 +41,9 @@ def around_panic(lines: Iterator[LogLine], last: list[LogLine], count: int) -> l
     before = LINES_BEFORE_PANIC if count >= STACK_LINES else 0
     shown = _from_panic(lines, last[-1].at_s - PANIC_WINDOW_S, before) or _from_exception(last, before)
     if shown is None:
-        return list(_rows(_without_library_frames(last[-LINES_WITHOUT_PANIC:])))[-count:]
+        rows = list(_rows(_without_library_frames(last[-LINES_WITHOUT_PANIC:])))
+        of_last_line = [row for row in rows if row[0] is last[-1]]
+        return of_last_line[:count] if len(of_last_line) > count else rows[-count:]  # A message precedes its stack.
     return list(islice(_rows(_without_rust_runtime(shown)), count))
 
 

@@ -1,13 +1,15 @@
 """The lines of a log that a result shows."""
 
+import math
 import tracemalloc
+from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
 
 from bench.core.case import PlannedRound
 from bench.core.evidence import Evidence, LogLine
-from bench.core.timeline import Ready, Record, RecoveryFinished, RoundEnded, ScenarioEnded, Started
+from bench.core.timeline import Ready, Record, RecoveryFinished, RoundEnded, ScenarioEnded, Started, Status
 from bench.core.verdict import CheckResult, Verdict
 from bench.report import stored_log
 from bench.report.log_excerpts import node_excerpt
@@ -36,6 +38,12 @@ def test_a_crash_shows_the_panic_with_its_stack() -> None:
     log = [LogLine("n1", 1, panic), LogLine("n1", 3, "starting again")]
     crash = CheckResult("check", Verdict.CRASH, "", 1.5, nodes=("n1",))
     assert shown(log, Started(2, "n1"), result=crash) == ["panic: out of range", "raft.commitTo", "log.go:326"]
+
+
+def test_a_fatal_line_with_a_long_stack_keeps_its_message() -> None:
+    fatal = r'{"level":"fatal","msg":"wrong member","stacktrace":"main.start\n\tmain.go:3\nruntime.main"}'
+    crash = CheckResult("check", Verdict.CRASH, "", 1.5, nodes=("n1",))
+    assert shown([LogLine("n1", 1, fatal)], result=crash, most=2) == ["fatal: wrong member", "main.start"]
 
 
 def test_a_rust_panic_is_shown_once_with_the_frame_of_the_program() -> None:
@@ -83,6 +91,85 @@ def test_an_error_comes_before_elections_and_lost_connections() -> None:
     log = [LogLine("n1", 10.1, "campaigning"), LogLine("n1", 10.2, "ERROR connection refused"), CAUSE]
     assert shown(log, most=1) == ["n3: ERROR could not append"]
     assert node_excerpt(log, evidence(), OUTAGE).at_s == CAUSE.at_s
+
+
+def repeated(node: str, message: str, since_s: int = 41, until_s: int = 50) -> list[LogLine]:
+    return [LogLine(node, at_s, message) for at_s in range(since_s, until_s)]
+
+
+def best(*lines: LogLine, count: int = 1, records: Sequence[Record] = (), fault_until_s: float = math.inf) -> list[str]:
+    """Return the messages that are shown for an outage, while n2 is paused from 40 s on."""
+    starts = [Started(0, node) for node in NODES]
+    timeline = in_order(*starts, *active(Pause("n2"), 40, fault_until_s), *records)
+    log = sorted(lines, key=lambda line: line.at_s)
+    return [line.message for line in node_excerpt(log, Evidence((), {}, timeline), OUTAGE, count).lines]
+
+
+@pytest.mark.parametrize(
+    "lost_peer",
+    [
+        "ERROR dial tcp 127.0.0.1:7002: i/o timeout",
+        "Error on socket: Connection refused",
+        "FATAL: the server closed the connection unexpectedly",
+        "ERROR failed to send: EOF",
+    ],
+)
+def test_a_lost_peer_that_the_fault_explains_comes_last(lost_peer: str) -> None:
+    log = [*repeated("n1", lost_peer), LogLine("n1", 42, "waiting for a lock")]
+    assert best(*log) == ["waiting for a lock"]
+    assert best(*log, count=2) == [lost_peer, "waiting for a lock"]
+
+
+def test_a_peer_that_stays_lost_after_the_heal_is_not_explained() -> None:
+    log = [*repeated("n1", "ERROR connection refused"), LogLine("n1", 42, "WARN slow request")]
+    assert best(*log, fault_until_s=43) == ["ERROR connection refused"]
+
+
+def test_a_connection_that_is_rejected_for_a_reason_is_not_explained() -> None:
+    reason = "ERROR rejecting connection: the name does not match"
+    assert best(*repeated("n1", reason), *repeated("n1", "campaigning")) == [reason]
+
+
+@pytest.mark.parametrize(("until_s", "expected"), [(50, "WARN log gap"), (45, "ERROR stale index")])
+def test_a_warning_that_recurs_until_the_end_comes_before_an_error(until_s: int, expected: str) -> None:
+    assert best(LogLine("n1", 41, "ERROR stale index"), *repeated("n1", "WARN log gap", 42, until_s)) == [expected]
+
+
+@pytest.mark.parametrize("refusal", ["-promotion-aborted shard", "this node is not eligible"])
+def test_a_refusal_without_a_level_comes_before_progress(refusal: str) -> None:
+    assert best(*repeated("n1", "+promotion-started shard"), *repeated("n1", refusal, 42)) == [refusal]
+
+
+def test_an_exception_comes_before_the_line_that_introduces_it() -> None:
+    cause = "java.io.IOException: Bad length"
+    record = ["ERROR Unexpected exception:", cause, "\tat Reader.read(Reader.java:1)"]
+    assert best(*(LogLine("n1", 41, text) for text in record)) == [cause]
+
+
+def test_a_line_is_explained_with_its_exception() -> None:
+    record = [LogLine("n1", 41, text) for text in ("ERROR Unexpected exception:", "java.io.EOFException")]
+    assert best(*record, LogLine("n1", 42, "waiting for a lock")) == ["waiting for a lock"]
+
+
+def test_a_wrong_result_does_not_prefer_recurring_lines() -> None:
+    log = [LogLine("n1", 41, "ERROR stale index"), *repeated("n1", "WARN slow request", 42)]
+    assert shown(log, result=CheckResult("check", Verdict.INVALID, "", 50), most=1) == ["n1: ERROR stale index"]
+
+
+def test_each_role_gets_a_line() -> None:
+    log = [LogLine("n1", 41, "ERROR no entry"), LogLine("n1", 42, "ERROR stalled"), LogLine("n3", 43, "WARN log gap")]
+    assert best(*log, count=2, records=[Status(41, "n3", 41, "Leader", 2)]) == ["ERROR no entry", "WARN log gap"]
+
+
+def test_a_plain_line_of_another_role_does_not_displace_an_error() -> None:
+    log = [LogLine("n1", 41, "ERROR no entry"), LogLine("n1", 42, "ERROR stalled"), LogLine("n3", 43, "campaigning")]
+    assert best(*log, count=2) == ["ERROR no entry", "ERROR stalled"]
+
+
+def test_a_variant_of_a_shown_line_gives_way_to_another_message() -> None:
+    first, variant = (f"ERROR could not serve the {kind} of a client" for kind in ("read", "write"))
+    log = [LogLine("n1", 41, first), LogLine("n1", 42, variant), LogLine("n1", 43, "WARN log gap")]
+    assert best(*log, count=2) == [first, "WARN log gap"]
 
 
 def test_an_unfinished_round_repeats_only_the_errors_of_earlier_ones() -> None:
