@@ -91,7 +91,7 @@ class Request(
         return ()
 
     def starting_with(self, _objects: Sequence[str], /) -> Self:
-        """Return the request with these objects before its others, for a description that omits some."""
+        # Not public. A request whose description omits some objects overrides this, to show these ones.
         return self
 
     def describe(self) -> str:

@@ -282,6 +282,9 @@ class _MissedWrite:
             note = f"the write may be lost: the key was written again {overwritten} after this read"
             if _may_have_lost(write, self._read.completed_s, evidence):
                 anomaly = Anomaly.LOST_OR_STALE
+        elif self._current_nodes and self._read.node == write.node:
+            note = "the write may be lost: a concurrent write has replaced it"
+            anomaly = Anomaly.LOST_OR_STALE
         else:
             note = "no later read shows whether the write is lost"
         return replace(violation(self._check, reason, write, self._read).named(anomaly), notes=(note,))

@@ -264,7 +264,7 @@ def test_a_fault_that_the_system_cannot_have_is_not_required(tmp_path: Path) -> 
     assert result_of(space, ("kill", "pause", "cut"), MET).verdict is Verdict.VALID
 
 
-@pytest.mark.parametrize(("share_per_cluster", "expected"), [(0.01, 8), (0.18, 4), (0.4, 2), (0.6, 2), (2.0, 1)])
+@pytest.mark.parametrize(("share_per_cluster", "expected"), [(0.01, 8), (0.2, 4), (0.4, 2), (0.6, 2), (2.0, 1)])
 def test_clusters_are_added_until_the_cores_are_nearly_busy(share_per_cluster: float, expected: int) -> None:
     now_s, count = 0.0, 0
     capacity = ClusterCount(8, lambda: count * share_per_cluster, lambda: now_s)
@@ -295,7 +295,7 @@ def test_the_successors_of_idle_cases_do_not_all_begin_at_once() -> None:
 def test_a_cluster_is_added_within_seconds_only_if_all_others_run_rounds(loaded: Sized, expected: int) -> None:
     now_s = 0.0
     capacity = ClusterCount(8, lambda: 0.5, lambda: now_s, loaded=loaded)
-    for _ in range(3):
+    for _ in range(2):
         now_s += WINDOW_S
         count = capacity(2)
     assert count == expected
