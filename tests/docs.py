@@ -28,6 +28,13 @@ EVENT_OR_NOTE = re.compile(r" +(\d+\.\d{4} |note: )| {10}\S|new log lines since"
 """The lines that vary between live runs. A run has new log lines only if a node happens to log something."""
 ADVICE = re.compile(r"(?<=^  \d\.) .*")
 """The text of a search's numbered advice, which depends on what the machine can do."""
+ASSERTIONS = {
+    "sentinel_failover": "the counter still waits for n",
+    "lost_reply": "one visit was counted 2 times",
+    "fenced_lock": "alice overwrote bob's report without the lock",
+    "stalled_lease": "the lock is gone",
+}
+"""For each application in examples/, a part of the assertion that its bug fails."""
 
 
 def pages_with(marker: str) -> list[str]:

@@ -5,6 +5,7 @@ import re
 import shutil
 import subprocess
 import sys
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 from xml.etree import ElementTree
@@ -15,6 +16,10 @@ from bench.systems.spec import SystemSpec
 from faults.install.go_build import default_cache
 from tests.docs import PAGES, ROOT
 
+Record = Callable[[str, object], None]
+"""The type of pytest's fixture `record_property`."""
+
+SAMPLE = Path(__file__).with_name("sample")
 BUILD = "(cd examples/"
 """The beginning of a command that builds an example."""
 

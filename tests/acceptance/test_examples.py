@@ -3,7 +3,6 @@
 import json
 import re
 import shlex
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -11,11 +10,8 @@ import pytest
 from bench.systems.config.definition import load
 from bench.systems.config.releases import search_path
 from bench.systems.spec import SystemSpec
-from tests.acceptance.checkout import Checkout, PytestResult, install, shell_commands
-from tests.docs import PAGES, ROOT, apply_diff, write_files
-from tests.live.applications.test_examples import ASSERTIONS
-
-Record = Callable[[str, object], None]
+from tests.acceptance.checkout import Checkout, PytestResult, Record, install, shell_commands
+from tests.docs import ASSERTIONS, PAGES, ROOT, apply_diff, write_files
 
 EXAMPLES = ROOT / "examples"
 TUTORIAL = "docs/tutorials/your-application.md"
@@ -80,11 +76,10 @@ def test_a_client_of_etcd_passes(example: str, tmp_path: Path, record_property: 
     assert result == PASSED
 
 
-def test_the_readmes_pool_hangs_until_it_has_a_timeout(tmp_path: Path, record_property: Record) -> None:
+def test_the_tutorials_pool_hangs_until_it_has_a_timeout(tmp_path: Path, record_property: Record) -> None:
     checkout = Checkout(tmp_path)
     write_files(TUTORIAL, tmp_path)
     test = tmp_path / "pool_test.py"
-    assert test.read_text() in PAGES["README.md"]
     (bug,) = checkout.run_pytest(f"pytest -n0 {test.name}")
     (fix,) = re.findall(r"(?s)```diff\n(.*?)```", PAGES[TUTORIAL])
     apply_diff(fix, test)

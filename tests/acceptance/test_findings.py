@@ -6,7 +6,6 @@ A fixed version gets one attempt.
 """
 
 import json
-from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
@@ -17,11 +16,9 @@ from bench.runs import store
 from bench.runs.reproduction import REPRODUCTION_ATTEMPTS, retry
 from bench.runs.result import Run
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
-from tests.acceptance.checkout import Checkout, install
+from tests.acceptance.checkout import Checkout, Record, install
 from tests.acceptance.symptoms import SYMPTOMS
 from tests.docs import replayed_findings
-
-Record = Callable[[str, object], None]
 
 RESULTS = replayed_findings()
 FIXES = {name: bug.fixed for name, bug in THIRD_PARTY_BUGS.items() if bug.fixed and name in RESULTS}

@@ -13,9 +13,8 @@ import pytest
 
 from bench.commands.doctor.system import SEARCH_TIME
 from bench.core.verdict import Verdict
-from tests.acceptance.checkout import Checkout, PytestResult
+from tests.acceptance.checkout import SAMPLE, Checkout, PytestResult, Record
 from tests.acceptance.sample.store import BUGS
-from tests.acceptance.test_sample import SAMPLE, Record
 from tests.marks import long_except
 
 FOUND_BY_SEARCH = {"acks_early", "crash_on_step_down", "follower_reads", "leader_reads_alone", "log_not_flushed"}

@@ -6,21 +6,18 @@ the bench cannot see that effect.
 
 import re
 import shutil
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 
-from tests.acceptance.checkout import Checkout, PytestResult
+from tests.acceptance.checkout import SAMPLE, Checkout, PytestResult, Record
 from tests.acceptance.sample import ordinary
 from tests.acceptance.sample.store import BUGS
 from tests.acceptance.sample.truth import Effect, Truth
 from tests.docs import PAGES
 
-Record = Callable[[str, object], None]
-
-SAMPLE = Path(ordinary.__file__).parent
 PYTEST_OPTIONS = "--disable-plugin-autoload --tb=short -W error::UserWarning"
 INTERACTIVE = "interactive"
 PYTEST_TESTS = [name.removeprefix("test_") for name in vars(ordinary) if name.startswith("test_")]

@@ -14,12 +14,10 @@ from bench.systems.config.definition import load
 from bench.systems.spec import SystemSpec
 from bench.workloads import supported_workloads
 from tests.acceptance import claims, everyday, postgres
-from tests.acceptance.checkout import install
+from tests.acceptance.checkout import Record, install
 from tests.acceptance.expectations import EXPECTATIONS
 from tests.acceptance.symptoms import Symptom
 from tests.runs import marker_of, run_test
-
-Record = Callable[[str, object], None]
 
 REACTION_S = 3
 """How long a node has to react to a disk error, before the recovery phase repairs its disk."""

@@ -1,6 +1,7 @@
 """The suite's own tools: the summary of skips, and forked commands."""
 
 import os
+import re
 import subprocess
 from pathlib import Path
 
@@ -8,6 +9,7 @@ import psutil
 import pytest
 
 from tests import forked
+from tests.docs import ROOT
 from tests.marks import require_program
 from tests.skips import summarize
 
@@ -68,3 +70,8 @@ def test_a_forked_command_loads_the_sitecustomize_on_its_path(tmp_path: Path) ->
     (tmp_path / "sitecustomize.py").write_text("import sys; sys.is_customized = True")
     done = forked.run_python("-c", "import sys; sys.is_customized", env={"PYTHONPATH": str(tmp_path)})
     assert done.returncode == 0, done.stderr
+
+
+def test_no_test_file_is_imported() -> None:
+    imports = re.compile(r"(?m)^(?:from|import) tests\.[\w.]*\btest_")
+    assert [file for file in (ROOT / "tests").rglob("*.py") if imports.search(file.read_text())] == []

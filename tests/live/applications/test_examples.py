@@ -8,19 +8,13 @@ import pytest
 
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
-from tests.docs import ROOT, write_files
+from tests.docs import ASSERTIONS, ROOT, write_files
 from tests.forked import run_pytest
 from tests.marks import require_program
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor", "packet_drops")
 
 EXAMPLES = ROOT / "examples"
-ASSERTIONS = {
-    "sentinel_failover": "the counter still waits for n",
-    "lost_reply": "one visit was counted 2 times",
-    "fenced_lock": "alice overwrote bob's report without the lock",
-    "stalled_lease": "the lock is gone",
-}
 
 
 def require(system: str) -> tuple[int, ...]:

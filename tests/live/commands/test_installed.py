@@ -85,7 +85,7 @@ def run(folder: Path, packages: str | Path, *arguments: str | Path) -> subproces
 
 @pytest.mark.usefixtures("toxiproxy")
 def test_no_process_outlives_a_killed_pytest(tmp_path: Path) -> None:
-    write_files("README.md", tmp_path)
+    write_files("docs/guides/pytest.md", tmp_path)
     (tmp_path / "test_then_kill.py").write_text(KILLS_PYTEST)
     options = ("-v", "--disable-plugin-autoload", "-p", "bench.pytest_plugin")
     done = run(tmp_path, ROOT, "-m", "pytest", *options, "test_partition.py", "test_then_kill.py")
@@ -133,7 +133,7 @@ def test_an_installed_copy_is_complete_and_works_in_any_folder(tmp_path: Path) -
     run(tmp_path, site, "-m", "pip", "install", "--no-deps", "--target", site, ROOT).check_returncode()
     assert files(site / "raft_bench") == files(ROOT)
     assert {entry.name for entry in site.iterdir() if entry.suffix != ".dist-info"} == {"bin", "raft_bench"}
-    write_files("README.md", tmp_path)
+    write_files("docs/guides/pytest.md", tmp_path)
     assert "1 passed" in run(tmp_path, site, "-m", "pytest", "test_partition.py").stdout
     assert "3 passed" in run(tmp_path, site, "-m", "pytest", "--pyargs", "raft_bench.scenarios.test_basics").stdout
     (tmp_path / "test_hangs.py").write_text(HANGS)

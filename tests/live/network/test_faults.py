@@ -449,7 +449,7 @@ def test_delayed_link_can_refuse_and_heal_with_data_in_flight(
 def test_delay_can_change_after_the_receiver_dies(
     toxiproxy: Path, tmp_path: Path, ports: Ports, faults: LinkState, noticed: bool
 ) -> None:
-    """Toxiproxy 2.12.0 used to hang on the undeliverable data. The bench may not have noticed the crash yet."""
+    """Toxiproxy 2.12.0 hangs on the undeliverable data. The bench may not have noticed the crash yet."""
     node = socket.create_server(("127.0.0.1", 0))
     route = Route(LINK, ports.first_free(BASE), Address("127.0.0.1", node.getsockname()[1]))
     server = ToxiproxyServer(toxiproxy, ports.first_free(BASE), [route], tmp_path / "toxiproxy.log")
@@ -671,7 +671,7 @@ def test_toxiproxy_wedged_by_a_paused_node_is_replaced(
 def test_data_held_for_a_closed_connection_does_not_block_healing(
     toxiproxy: Path, tmp_path: Path, ports: Ports
 ) -> None:
-    """etcd reconnects after 5 s of silence. Toxiproxy 2.12.0 used to hang on the old connection's held data."""
+    """etcd reconnects after 5 s of silence. Toxiproxy 2.12.0 hangs on the old connection's held data."""
     with contextlib.ExitStack() as exits:
         node = exits.enter_context(socket.create_server(("127.0.0.1", 0)))
         stream = Route(Link("a", "c"), ports.first_free(BASE + 50), Address("127.0.0.1", node.getsockname()[1]))

@@ -108,7 +108,7 @@ def test_rejected_pre_vote_is_reconsidered_when_the_leader_is_lost() -> None:
 
 
 def test_last_message_over_a_lost_connection_delays_the_election_only_briefly() -> None:
-    """A partition cuts links one by one. The last message used to delay the election by a full timeout."""
+    """A partition cuts links one by one. The last message must not delay the election by a full timeout."""
     network = Network(3)
     leader = network.bootstrap()
     network.advance(0.25)

@@ -52,7 +52,7 @@ def test_leader_can_leave_and_rejoin_before_handing_over() -> None:
 
 
 def test_term_adopted_from_a_response_does_not_bypass_leader_contact() -> None:
-    """The follower used to grant a vote in that term although it had just heard from the leader."""
+    """A follower that has just heard from the leader must grant no vote in that term either."""
     network = Network(3)
     network.bootstrap()
     network.advance(1.0)
