@@ -123,7 +123,7 @@ def _may_use_bundled_node(arguments: Sequence[str]) -> bool:
 
 
 def main() -> None:
-    # Imports create many objects and no garbage. Collecting during them and at exit took a sixth of a short command.
+    # Imports create many objects and no garbage. A collection during them or at exit only slows a short command.
     gc.set_threshold(GC_THRESHOLD)
     atexit.register(gc.freeze)
     if _starts_nodes(sys.argv[1:]):
