@@ -26,7 +26,7 @@ BLOCK_CHARS = 1 << 16
 MAX_QUOTED_CHARS = 60
 _EDN_OR_JSON = re.compile(r"\s*[\[({#;^]")
 """The start of a collection, a tag, a comment or metadata."""
-_LOGGED = re.compile(r"(?:^|\bjepsen\.(?:util|print)(?: -|:)? )(\d{1,18}\s+:.*)")
+_LOGGED = re.compile(r"(?:^|\bjepsen\.(?:util|print)(?: -|:)?\s)\s*(\d{1,18}\s+:.*)")
 _LOG_EVENT = re.compile(r"(\d+)\s+:(invoke|ok|fail|info)\s+:([\w./*+!?-]+)\s+(.+)")
 _SEPARATORS = re.compile(r"[\s,]*")
 _PLAIN_STRINGS = re.compile(r'(?:[^"]++|"[-\w]*")*+')

@@ -227,6 +227,21 @@ def test_transactions_can_be_in_a_text_or_a_log(prefix: str, elements: str, verd
 
 
 @pytest.mark.parametrize(
+    ("model", "write", "read", "wrong"),
+    [(LIST_APPEND, ":txn [[:append 1 1]]", ":txn [[:r 1 {}]]", "[7]"), ("register", ":write 1", ":read {}", "7")],
+)
+def test_a_log_can_align_its_process_numbers(model: str, write: str, read: str, wrong: str) -> None:
+    events = [
+        (10, "invoke", write),
+        (10, "ok", write),
+        (9, "invoke", read.format("nil")),
+        (9, "ok", read.format(wrong)),
+    ]
+    history = "".join(f"{process:2} :{kind} {rest}\n" for process, kind, rest in events)
+    assert check(history, model).startswith("INVALID")
+
+
+@pytest.mark.parametrize(
     ("history", "model", "expected"),
     [
         ("INFO [main] jepsen.core - Running test\n", "kv", "the log has no operations"),
