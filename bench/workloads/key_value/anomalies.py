@@ -273,7 +273,8 @@ class _MissedWrite:
         reason = f"{self._read.node} returned {returned} of {short(self._history.key)}, "
         reason += f"{gap} after {write.node} had acknowledged {acknowledged}"
         anomaly = Anomaly.STALE_READ
-        again_s = [later.invoked_s for later, _ in self._history.writes if later.invoked_s > write.completed_s]
+        possible = (effect.write for effects in self._history.effects.values() for effect in effects)
+        again_s = [later.invoked_s for later in possible if later.invoked_s > write.completed_s]
         reads = [read for read in (*self._later, *self._final) if read.invoked_s >= self._read.invoked_s]
         if readers := {later.node for later in reads if later.value == self._missed.value}:
             note = f"the write is not lost: {listed(sorted(readers))} returned it later"
@@ -283,7 +284,7 @@ class _MissedWrite:
             if _may_have_lost(write, self._read.completed_s, evidence):
                 anomaly = Anomaly.LOST_OR_STALE
         elif self._current_nodes and self._read.node == write.node:
-            note = "the write may be lost: a concurrent write has replaced it"
+            note = "the write may be lost: a concurrent write may have replaced it"
             anomaly = Anomaly.LOST_OR_STALE
         else:
             note = "no later read shows whether the write is lost"

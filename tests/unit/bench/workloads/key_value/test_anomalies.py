@@ -179,6 +179,16 @@ def test_long_values_show_where_they_differ(template: str) -> None:
         assert 40 * "x" not in text
 
 
+@pytest.mark.parametrize("refused_s", [30.5, 32])
+def test_a_refused_write_does_not_count_as_an_overwrite(refused_s: float) -> None:
+    refused = at(refused_s, Put("k", "refused"), Response(Outcome.FAILED, "no leader"))
+    later = done(35, Put("k", "newest"), None), linearizable_read(36, "newest")
+    history = [OLD, NEW, refused, linearizable_read(31, "old", node="n1"), *later]
+    (result,) = results_of(sorted(history, key=lambda op: op.invoked_s))
+    assert result.reason.startswith("stale read: ")
+    assert "the write may be lost: the key was written again 4.0 s after this read" in result.notes
+
+
 def test_a_long_key_is_cut() -> None:
     key = 500 * "k"
     read = at(31, Get(key, Freshness.LINEARIZABLE), Response(Outcome.OK))
