@@ -5,6 +5,7 @@ import os
 import re
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextvars import ContextVar
 from typing import NamedTuple
 
 import msgspec
@@ -20,11 +21,15 @@ MAX_VALUE_CHARS = 40
 """Longer keys and values are cut, so that an operation fits on a line."""
 PART_CHARS = 10
 """The length of each part of a cut value: its beginning, its end, and the place at which it differs from another."""
+MAX_DIFFERENCES = 3
 MAX_KEYS_SHOWN = 4
 MAX_WRONG_KEYS = 2
 """A fractured read has two keys that contradict each other. Other anomalies have one."""
 NOT_IN_XML = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
 """Characters that XML 1.0 does not allow (production 2)."""
+
+_cited_texts = ContextVar[Collection[str]]("cited_texts", default=())
+"""The `others` of each `short` within `cited_operation`, which cannot pass them through a request's `describe`."""
 
 
 def operation(op: Operation) -> str:
@@ -45,12 +50,11 @@ def cited_operation(op: Operation, cited: Iterable[Operation], objects: Sequence
 
     A request for many keys begins with the wrong `objects`. A cut value shows where it differs from the others.
     """
-    text = operation(focused(op, objects))
-    others = [value for other in cited for value in _texts_of(other)]
-    for value in _texts_of(op):
-        if short(value) in text:
-            text = text.replace(short(value), short(value, others))
-    return text
+    token = _cited_texts.set({value for other in (op, *cited) for value in _texts_of(other)})
+    try:
+        return operation(focused(op, objects))
+    finally:
+        _cited_texts.reset(token)
 
 
 def focused(op: Operation, objects: Sequence[str]) -> Operation:
@@ -59,10 +63,9 @@ def focused(op: Operation, objects: Sequence[str]) -> Operation:
     if not wanted or len(op.request.objects) == 1:
         return op
     response = op.response
-    if isinstance(response.result, dict) and len(op.request.objects) > MAX_KEYS_SHOWN:
-        response = response._replace(result={name: response.result.get(name) for name in wanted})
-    elif isinstance(response.result, dict):
-        response = response._replace(result=dict.fromkeys(wanted) | response.result)
+    if isinstance(response.result, dict) and response.result.keys() <= set(op.request.objects):
+        rest = response.result if len(op.request.objects) <= MAX_KEYS_SHOWN else {}
+        response = response._replace(result={name: response.result.get(name) for name in wanted} | rest)
     return msgspec.structs.replace(op, request=op.request.starting_with(wanted), response=response)
 
 
@@ -119,17 +122,20 @@ def _pair(name: str, value: object) -> str:
 def short(value: str, others: Collection[str] = ()) -> str:
     """Return a key or value, or only its ends and its length if it is long.
 
-    If one of `others` would then look the same, also show the place at which they differ.
+    If some of `others` would then look the same, also show the places at which they begin to differ.
     """
     if len(value) <= MAX_VALUE_CHARS:
         return value
-    parts = [value[:PART_CHARS], value[-PART_CHARS:]]
-    alike = [other for other in others if other != value and short(other) == short(value)]
-    if alike:
-        position = max(len(os.path.commonprefix([value, other])) for other in alike)  # noqa: RUF071
-        start = position - PART_CHARS // 2
-        parts.insert(1, value[start : start + PART_CHARS])
-    return f"{'...'.join(parts)} ({len(value)} characters)"
+    first = value[:PART_CHARS]
+    last = value[-PART_CHARS:]
+    similar = (other for other in others or _cited_texts.get() if len(other) == len(value) and other != value)
+    alike = (other for other in similar if other.startswith(first) and other.endswith(last))
+    starts: list[int] = []
+    for position in sorted({len(os.path.commonprefix([value, other])) for other in alike}):  # noqa: RUF071
+        if not starts or position >= starts[-1] + PART_CHARS:
+            starts.append(position - PART_CHARS // 2)
+    middle = (value[start : start + PART_CHARS] for start in starts[-MAX_DIFFERENCES:])
+    return f"{'...'.join([first, *middle, last])} ({len(value)} characters)"
 
 
 def without_middle(text: str, limit: int) -> str:

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import re
+from typing import ClassVar
+
 import pytest
 
 from bench.backends.simulated.backend import SimulatedCluster
 from bench.core.errors import NoSuchNodeError, WaitTimeoutError
 from bench.core.operations import Operation, Outcome, Request, Response
-from bench.core.text.phrases import ElectionBlockers, cited_operation, describe_blockers, no_node_has_role
+from bench.core.text.phrases import ElectionBlockers, cited_operation, describe_blockers, no_node_has_role, short
 from bench.workloads.key_value.requests import Delete, Freshness, Get, GetAll, Put, not_served
 from faults.cuts import between, isolate, split
 from faults.links import Link
@@ -113,3 +116,35 @@ def test_a_wrong_read_of_many_keys_begins_with_the_wrong_one(found: dict[str, st
     read = Operation(0, "n1", GetAll(tuple("abcdez")), response, 0, 0)
     expected = f"to n1: get z, a, b, c and 2 more: ok, {shown}"
     assert cited_operation(read, [read], ["z"]) == expected
+
+
+def padded(middle: str) -> str:
+    return 40 * "x" + middle + 40 * "x"
+
+
+def test_each_long_key_and_value_of_one_operation_shows_its_own_middle() -> None:
+    result = {padded("key-a"): padded("17104"), padded("key-b"): padded("27250")}
+    read = Operation(0, "n1", GetAll(tuple(result)), Response(Outcome.OK, result=result), 0, 0)
+    _, request, response = cited_operation(read, [read]).split(": ")
+    assert re.findall(r"y-[ab]", request) == ["y-a", "y-b"]
+    assert re.findall(r"y-[ab]|\d{5}", response) == ["y-a", "17104", "y-b", "27250"]
+
+
+def test_long_values_that_differ_in_two_places_look_different() -> None:
+    values = [padded(first + 30 * "x" + second) for first, second in ("11", "21", "12")]
+    assert len({short(value, values) for value in values}) == len(values)
+
+
+class Payment(Request, frozen=True):
+    function: ClassVar[str] = "pay"
+    accounts: tuple[str, ...]
+
+    @property
+    def objects(self) -> tuple[str, ...]:
+        return self.accounts
+
+
+@pytest.mark.parametrize("accounts", ["ab", "abcde"])
+def test_a_result_with_other_names_than_its_objects_is_shown_as_it_is(accounts: str) -> None:
+    payment = Operation(0, "n1", Payment(tuple(accounts)), Response(Outcome.OK, result={"fee": 5}), 0, 0)
+    assert cited_operation(payment, [payment], payment.request.objects).endswith(": ok, fee = 5")
