@@ -20,7 +20,7 @@ SCENARIOS = sorted(file.parent.name for file in FILES if file.name == "scenario.
 
 
 def test_the_list_has_one_row_for_each_folder() -> None:
-    tables = PAGES["findings/README.md"].partition("## What has been searched")[0]
+    tables = PAGES["findings/README.md"]
     listed = re.findall(r"(?m)^\| [^|]+ \| \[[^|]+?\]\((\w+)/README\.md\)", tables)
     assert sorted(listed) == sorted({file.parent.name for file in FILES})
 

@@ -8,6 +8,7 @@ from types import ModuleType
 from bench.cluster.round_engine.fault_round import gather
 from bench.cluster.round_engine.modifiers import MODIFIERS
 from bench.scenarios.rounds import MODULES, Round
+from bench.search.selection import CHECKSUM_ROUNDS
 from tools.references import markdown
 
 INTRODUCTION = """# Rounds
@@ -57,5 +58,6 @@ def _family(variants: Sequence[Round], module: ModuleType) -> str:
     if first.minimum > USUAL_MINIMUM_NODES:
         sentences.append(f"Needs {first.minimum} nodes or more.")
     if not first.weight:
-        sentences.append("Runs only on request.")
+        is_checksummed = any(name.startswith(f"{first.family}[") for name in CHECKSUM_ROUNDS)
+        sentences.append(f"Runs only on request{', or with `checksummed_files`' if is_checksummed else ''}.")
     return f"{title}: {' '.join(sentences)}"

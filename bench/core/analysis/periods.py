@@ -267,7 +267,10 @@ def last_correct_s(result: CheckResult, default_s: float) -> float:
     """Estimate when the system was last correct: the invocation of the violation's second-to-last cited operation.
 
     The cause comes after that time. With only one cited operation, return its time, and with none `default_s`.
+    A FAILED result gets `default_s` too, because it cites only the test's last requests.
     """
+    if result.verdict is Verdict.FAILED:
+        return default_s
     invoked_s = sorted(cited.invoked_s for cited in result.operations)
     if len(invoked_s) > 1:
         return invoked_s[-2]

@@ -24,8 +24,8 @@ Value = TypeVar("Value")
 BLOCK_CHARS = 1 << 16
 """A history is converted in blocks of about this size, so that no copy of the whole text is needed."""
 MAX_QUOTED_CHARS = 60
-_EDN_OR_JSON = re.compile(r"\s*[\[({#;^]")
-"""The start of a collection, a tag, a comment or metadata."""
+_EDN_OR_JSON = re.compile(r"\s*([({#;^]|\[(?![A-Z]+ *\]|\d{4}-\d))")
+"""The start of a collection, a tag, a comment or metadata. A log may begin with its level or date in brackets."""
 _LOGGED = re.compile(r"(?:^|\bjepsen\.(?:util|print)(?: -|:)?\s)\s*(\d{1,18}\s+:.*)")
 _LOG_EVENT = re.compile(r"(\d+)\s+:(invoke|ok|fail|info)\s+:([\w./*+!?-]+)\s+(.+)")
 _SEPARATORS = re.compile(r"[\s,]*")
