@@ -10,11 +10,11 @@ from dataclasses import replace
 from pathlib import Path
 
 from bench import option_name
-from bench.checkers.suspects import OLD_READS
+from bench.checkers.suspects import OLD_READS, cited_operations
 from bench.core.analysis.periods import appeared_in_recovery, round_of
 from bench.core.evidence import Evidence
 from bench.core.text.events import EventKind
-from bench.core.timeline import FaultBegan, RoundEnded
+from bench.core.timeline import FaultBegan, RoundEnded, Started
 from bench.core.verdict import CheckResult, Verdict, signature
 from bench.report import terminal
 from bench.report.causes import Explanation
@@ -147,8 +147,8 @@ def _evidence(view: RunView, result: CheckResult, explanation: Explanation | Non
     """Return the events and log lines behind a failure, cut to about `rows` screen rows plus application output."""
     if not result.verdict.exit_status:
         return []
-    # A node does not notice a stale read, and a simulated node logs only its events.
-    needs_logs = explanation is None or (view.run.manifest.backend == "live" and result.anomaly not in OLD_READS)
+    # A simulated node logs only its events.
+    needs_logs = explanation is None or (view.run.manifest.backend == "live" and may_be_logged(result, view.evidence))
     if set(result.nodes).intersection(view.evidence.applications):
         needs_logs = False
     logs = terminal.sections(error_excerpt(view.evidence, result, 0 if math.isinf(rows) else MAX_ERRORS))
@@ -156,6 +156,22 @@ def _evidence(view: RunView, result: CheckResult, explanation: Explanation | Non
         logs += _node_logs(view, result, (rows if explanation is None else rows / 2) - height(logs))
     causes = events(explanation, rows - height(logs)) if explanation else []
     return [*causes, *terminal.sections(application_excerpts(view.log, view.evidence, result)), *logs]
+
+
+def may_be_logged(result: CheckResult, evidence: Evidence) -> bool:
+    """Return whether the nodes' logs can name the cause of `result`.
+
+    A node does not notice a stale read. But if it has restarted since the write, its log can tell what it has lost.
+    """
+    if result.anomaly not in OLD_READS:
+        return True
+    cited = cited_operations(result, evidence)
+    if not cited:
+        return False
+    since_s = min(op.invoked_s for op in cited)
+    read = cited[-1]
+    starts = evidence.records(Started)
+    return any(start.node == read.node and since_s < start.at_s < read.completed_s for start in starts)
 
 
 def events(explanation: Explanation, rows: float = math.inf) -> list[str]:

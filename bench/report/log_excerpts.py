@@ -22,6 +22,8 @@ APPLICATION_LINES = 10
 LATE_OUTPUT_S = 0.1
 """A line gets its time when the bench reads it, which can be this long after it was printed."""
 MAX_LINE_CHARS = 200
+LONG_ID = re.compile(r"\b([\da-f]{8})[\da-f]{12,}\b")
+LONG_PATH = re.compile(r"(?<![\w/:])(?:/[^\s/]+){3,}((?:/[^\s/]+){2})")
 TIMESTAMP = re.compile(r"\[?(\d{4}[-/]\d\d[-/]\d\d[T ]|\d\d \w{3} \d{4} )\d\d:\d\d:\d\d[\d.,:+Z-]*\]?\s+")
 
 
@@ -121,11 +123,18 @@ def _crash_excerpt(log: Iterable[LogLine], evidence: Evidence, node: str, crashe
 
 def _with_count(new: NewLine) -> str:
     message = TIMESTAMP.sub("", readable(new.line.message).partition("\n")[0], count=1)
-    message = without_middle(" ".join(message.split()), MAX_LINE_CHARS)
+    message = _shortened(" ".join(message.split()))
     text = f"{new.line.at_s:9.4f}  {', '.join(new.nodes)}: {message}"
     if new.nodes.total() > 1:
         text += f" ({new.nodes.total()} like this)"
     return f"{text} (also after an earlier fault)" if new.is_repeat else text
+
+
+def _shortened(message: str) -> str:
+    """Fit `message` into `MAX_LINE_CHARS`. IDs and paths give way before words do."""
+    if len(message) > MAX_LINE_CHARS:
+        message = LONG_PATH.sub(r"...\1", LONG_ID.sub(r"\1...", message))
+    return without_middle(message, MAX_LINE_CHARS)
 
 
 def _format(line: LogLine) -> str:

@@ -26,8 +26,13 @@ LOST_PEER = re.compile(
     r"(?i)connection ?(refused|reset|timed out)|broken ?pipe|unreachable|no route|\bEOF|\bdial\b"
     r"|\b(lost|closed|broken)\b.{0,30}connection|connection\b.{0,30}\b(lost|closed|broken)\b|disconnected$"
     r"|\b(to|not|cannot|t) (re)?(connect|contact|reach)\b|(re)?connecting to|(connect|socket) ?(timeout|exception)"
+    r"|\bmark(ed|ing)?\b.{0,30}\b(fail(ed|ing)|down|dead|suspect)\b|\b(is|became) (down|dead|inactive|offline)\b"
 )
-"""The ways in which operating systems, runtimes and plain English say that a peer does not respond."""
+"""The ways in which operating systems, runtimes and failure detectors say that a peer does not respond."""
+RULE = re.compile(
+    r"(?i)\b(allowed|permitted|denied|limit|quota|option|setting|configured|specified|too (large|big|many|old))\b"
+)
+"""The words with which a complaint names the limit or setting that stands in the way."""
 
 
 class Severity(IntEnum):
@@ -61,7 +66,10 @@ def _pattern(message: str) -> str:
     text = COLOUR.sub("", message[:MAX_COMPARED_CHARS])
     if text.startswith("{") and ('msg"' in text or 'message"' in text):
         text = " ".join(JSON_MESSAGE.findall(text))
-    return " ".join(WORD.findall(f" {text}".replace(" -", " ")))  # A leading hyphen does not make a word an ID.
+    words = WORD.findall(f" {text}".replace(" -", " "))  # A leading hyphen does not make a word an ID.
+    return " ".join(
+        word for word in words if len(word) > 1 or word.islower()
+    )  # A lone capital is a tag, as for a role.
 
 
 def severity_of(message: str, pattern: str) -> Severity:

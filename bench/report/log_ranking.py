@@ -9,6 +9,7 @@ import math
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import cache, partial
 from typing import NamedTuple
 
 from bench.checkers.logs import CAUSE
@@ -17,7 +18,8 @@ from bench.core.analysis.periods import disturbances, fault_periods
 from bench.core.evidence import Evidence, LogLine
 from bench.core.timeline import Ready, Started, Status
 from bench.core.verdict import CheckResult, Verdict
-from bench.report.log_patterns import LOST_PEER, NETWORK, Severity, pattern_of, severity_of
+from bench.report.log_patterns import LOST_PEER, NETWORK, RULE, Severity, pattern_of, severity_of
+from faults.kinds import Stop
 
 RECONNECT_S = 2.0
 """A node may report a lost peer for this long after the peer has returned."""
@@ -28,7 +30,9 @@ SAME_RECORD_S = 0.1
 RECURRENCE_BONUS = 2
 """For a kind of line that was still being logged in the second half of the time since it first appeared."""
 NETWORK_PENALTY = 1.5
-"""For a line about connections or timeouts, which is more often an effect than a cause."""
+"""For a line about connections or timeouts, which is more often an effect than a cause, unless it recurs unprovoked."""
+RULE_BONUS = 1
+"""For a complaint that names a limit or a setting. A cause of that kind is often logged only once."""
 WRAPPER_PENALTY = 1.5
 """For a line that only introduces an exception, as in "Unexpected error:"."""
 REPEAT_PENALTY = 2
@@ -47,7 +51,7 @@ class NewLine(NamedTuple):
     is_repeat: bool
     """Whether the pattern has also followed a fault of an earlier round or test."""
     is_explained: bool
-    """Whether it only reports a lost peer, at times when a node was down or had a fault."""
+    """Whether it only reports a lost peer, at times when another node was down or a fault was active."""
     score: float
     pattern: str
 
@@ -66,6 +70,14 @@ class _Occurrences:
     """The number of lines since the fault, by node."""
     exception: str = ""
     """The pattern of the exception that last followed one of these lines, as in Java and Python."""
+    first_unprovoked_s: float | None = None
+    """The time of the first line since the fault for which no fault or stopped node would explain a lost peer."""
+    last_unprovoked_s: float = 0.0
+
+    @property
+    def recurs_unprovoked(self) -> bool:
+        first_s = self.first_unprovoked_s
+        return first_s is not None and self.last_unprovoked_s - first_s >= MIN_RECURRENCE_S
 
 
 def suspected_fault_s(evidence: Evidence, result: CheckResult | None, until_s: float) -> float | None:
@@ -92,24 +104,27 @@ def new_lines(
     since_s = fault_s or 0.0
     healthy_until_s = min([since_s, *(period.since_s for period in fault_periods(evidence.timeline))])
     ready_s = next((ready.at_s for ready in evidence.records(Ready) if not ready.is_forming), 0.0)
-    disturbed = _disturbed_intervals(evidence)
     found = []
-    for pattern, seen in _by_pattern(log, since_s).items():
+    for pattern, seen in _by_pattern(log, evidence, since_s).items():
         line = seen.since_fault
         if line is None or seen.first_s < healthy_until_s:
             continue
         severity = severity_of(line.message, pattern)
         is_lost_peer = severity < Severity.PANIC and bool(LOST_PEER.search(seen.exception or pattern))
-        is_explained = is_lost_peer and _is_within(disturbed, seen.last_s)
+        ends_explained = is_lost_peer and seen.last_unprovoked_s < seen.last_s
+        is_explained = ends_explained and not seen.recurs_unprovoked
         if seen.precedes_fault and (is_explained or severity < Severity.WARNING):
             continue
         score: float = severity
         recurred_s = seen.last_s - line.at_s
-        if stuck_until_s is not None and recurred_s >= max(MIN_RECURRENCE_S, stuck_until_s - seen.last_s):
+        lasts = stuck_until_s is not None and recurred_s >= max(MIN_RECURRENCE_S, stuck_until_s - seen.last_s)
+        if lasts and (is_explained or not ends_explained):
             score += RECURRENCE_BONUS
         if seen.exception:
             score -= WRAPPER_PENALTY
-        if is_lost_peer or NETWORK.search(pattern):
+        if severity > Severity.PLAIN and not is_lost_peer and RULE.search(pattern):
+            score += RULE_BONUS
+        elif (is_lost_peer or NETWORK.search(pattern)) and not seen.recurs_unprovoked:
             score -= NETWORK_PENALTY
         if seen.precedes_fault:
             score -= REPEAT_PENALTY
@@ -120,7 +135,8 @@ def new_lines(
     return sorted(found, key=lambda new: (new.is_explained, -new.score))
 
 
-def _by_pattern(log: Iterable[LogLine], fault_s: float) -> dict[str, _Occurrences]:
+def _by_pattern(log: Iterable[LogLine], evidence: Evidence, fault_s: float) -> dict[str, _Occurrences]:
+    disturbed = cache(partial(_disturbed_intervals, evidence))
     by_pattern: dict[str, _Occurrences] = {}
     previous: dict[str, tuple[float, _Occurrences]] = {}
     for line in log:
@@ -140,16 +156,25 @@ def _by_pattern(log: Iterable[LogLine], fault_s: float) -> dict[str, _Occurrence
         seen.since_fault = seen.since_fault or line
         seen.last_s = line.at_s
         seen.nodes[line.node] += 1
+        if not _is_within(disturbed(line.node), line.at_s):
+            seen.last_unprovoked_s = line.at_s
+            if seen.first_unprovoked_s is None:
+                seen.first_unprovoked_s = line.at_s
     return by_pattern
 
 
-def _disturbed_intervals(evidence: Evidence) -> list[tuple[float, float]]:
-    """Return the disjoint intervals in which a fault or a stopped node explains a lost peer, in order."""
+def _disturbed_intervals(evidence: Evidence, node: str) -> list[tuple[float, float]]:
+    """Return the disjoint intervals in which a fault or a stopped node explains that `node` loses a peer, in order.
+
+    The node's own downtime explains nothing after its restart, because the new process has only new connections.
+    """
     merged: list[tuple[float, float]] = []
     periods = [*fault_periods(evidence.timeline), *disturbances(evidence)]
     for period in sorted(periods, key=lambda period: period.since_s):
         since_s = period.since_s
-        until_s = period.until_s + max(RECONNECT_S, evidence.restart_s)
+        until_s = period.until_s
+        if period.target != node or not (period.fault is None or isinstance(period.fault, Stop)):
+            until_s += max(RECONNECT_S, evidence.restart_s)
         if merged and since_s <= merged[-1][1]:
             since_s, earlier_until_s = merged.pop()
             until_s = max(until_s, earlier_until_s)

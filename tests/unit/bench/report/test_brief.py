@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from bench.core.case import PlannedRound
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Response
-from bench.core.timeline import Converged, Killed, Record, Remark, RoundEnded
-from bench.core.verdict import CheckResult, Verdict
-from bench.report.brief import events
+from bench.core.timeline import Converged, Killed, Record, Remark, RoundEnded, Started
+from bench.core.verdict import Anomaly, CheckResult, Verdict
+from bench.report.brief import events, may_be_logged
 from bench.report.causes import MAX_ESSENTIAL_EVENTS, Explanation, explain
 from bench.workloads.key_value.requests import Get, Put
 from faults.kinds import Pause, PowerLoss, Reset, Strand
@@ -64,3 +66,9 @@ def test_only_the_whole_explanation_has_hundreds_of_faults() -> None:
     assert "\n".join(events(explanation)).count("was killed") == 200
     assert len(times_s(explanation)) == MAX_ESSENTIAL_EVENTS
     assert WRITE.invoked_s in times_s(explanation)
+
+
+@pytest.mark.parametrize(("node", "at_s", "expected"), [("n1", 30, True), ("n1", 10, False), ("n2", 30, False)])
+def test_a_stale_read_shows_logs_if_its_node_restarted_after_the_write(node: str, at_s: float, expected: bool) -> None:
+    evidence = Evidence((WRITE, READ), {}, in_order(Started(at_s, node)))
+    assert may_be_logged(replace(LOST, anomaly=Anomaly.STALE_READ), evidence) is expected

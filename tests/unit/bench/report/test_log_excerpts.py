@@ -15,7 +15,7 @@ from bench.report import stored_log
 from bench.report.log_excerpts import node_excerpt
 from bench.report.stored_log import read_log
 from bench.runs.store import LOG, SECRETS
-from faults.kinds import FailedFsync, Pause
+from faults.kinds import FailedFsync, Kill, Pause
 from tests import recorded_runs
 from tests.unit.bench.records import NODES, active, in_order
 
@@ -112,6 +112,7 @@ def best(*lines: LogLine, count: int = 1, records: Sequence[Record] = (), fault_
         "Error on socket: Connection refused",
         "FATAL: the server closed the connection unexpectedly",
         "ERROR failed to send: EOF",
+        "WARN marking member 2 as failed",
     ],
 )
 def test_a_lost_peer_that_the_fault_explains_comes_last(lost_peer: str) -> None:
@@ -123,6 +124,34 @@ def test_a_lost_peer_that_the_fault_explains_comes_last(lost_peer: str) -> None:
 def test_a_peer_that_stays_lost_after_the_heal_is_not_explained() -> None:
     log = [*repeated("n1", "ERROR connection refused"), LogLine("n1", 42, "WARN slow request")]
     assert best(*log, fault_until_s=43) == ["ERROR connection refused"]
+
+
+def test_a_complaint_that_names_a_limit_comes_before_earlier_warnings() -> None:
+    reason = "unable to take over: disconnected for longer than allowed"
+    assert best(LogLine("n1", 41, "WARN state changed"), LogLine("n1", 45, reason)) == [reason]
+
+
+def test_a_network_error_between_healthy_nodes_is_not_explained_by_a_later_fault() -> None:
+    error = "ERROR handshake failed: EOF"
+    log = [*repeated("n1", error, 30, 50), LogLine("n1", 42, "WARN slow request")]
+    assert shown(log, most=1) == [f"n1: {error} (20 like this)"]
+
+
+@pytest.mark.parametrize(("node", "expected"), [("n1", "ERROR connection reset"), ("n3", "waiting for a lock")])
+def test_a_restart_explains_only_the_lost_connections_of_other_nodes(node: str, expected: str) -> None:
+    log = [LogLine(node, 21.5, "ERROR connection reset"), LogLine(node, 22, "waiting for a lock")]
+    assert best(*log, records=active(Kill(("n1",)), 20, 21)) == [expected]
+
+
+def test_a_one_letter_tag_does_not_make_a_line_new() -> None:
+    log = [LogLine("n1", 1, "7:S WARN few file handles"), CAUSE, LogLine("n1", 41, "8:M WARN few file handles")]
+    assert shown(log) == ["n3: ERROR could not append"]
+
+
+@pytest.mark.parametrize(("long", "short"), [("ab12" * 25, "ab12ab12..."), ("/folder" * 15 + "/log", ".../folder/log")])
+def test_a_long_line_loses_its_ids_and_paths_before_its_words(long: str, short: str) -> None:
+    message = "ERROR {0} belongs to another history than {0}"
+    assert shown([LogLine("n1", 41, message.format(long))]) == [f"n1: {message.format(short)}"]
 
 
 def test_a_connection_that_is_rejected_for_a_reason_is_not_explained() -> None:
