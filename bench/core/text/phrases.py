@@ -1,7 +1,8 @@
 """Short descriptions of requests, operations and the state of nodes, for display."""
 
+import itertools
 import math
-import os
+import operator
 import re
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -131,11 +132,16 @@ def short(value: str, others: Collection[str] = ()) -> str:
     similar = (other for other in others or _cited_texts.get() if len(other) == len(value) and other != value)
     alike = (other for other in similar if other.startswith(first) and other.endswith(last))
     starts: list[int] = []
-    for position in sorted({len(os.path.commonprefix([value, other])) for other in alike}):  # noqa: RUF071
+    for position in sorted({common_length(value, other) for other in alike}):
         if not starts or position >= starts[-1] + PART_CHARS:
             starts.append(position - PART_CHARS // 2)
     middle = (value[start : start + PART_CHARS] for start in starts[-MAX_DIFFERENCES:])
     return f"{'...'.join([first, *middle, last])} ({len(value)} characters)"
+
+
+def common_length(first: str, second: str) -> int:
+    """Return the number of characters with which both texts begin."""
+    return sum(itertools.takewhile(bool, map(operator.eq, first, second)))
 
 
 def without_middle(text: str, limit: int) -> str:

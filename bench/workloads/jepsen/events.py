@@ -3,7 +3,6 @@
 import itertools
 import json
 import math
-import operator
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Generic, Literal, TypeVar
@@ -11,6 +10,7 @@ from typing import Any, Generic, Literal, TypeVar
 import msgspec
 
 from bench.checkers.edn import Map, Symbol, from_json, parse_edn, text
+from bench.core.text.phrases import common_length
 from faults.errors import UserError, error_at_line
 
 REFUSED_KEY = "raft-bench/refused"
@@ -164,8 +164,7 @@ def quoted(value: Any, start: int = 0) -> str:
 
 def contrast(first: Any, second: Any) -> tuple[str, str]:
     """Return two values as `quoted` does, with the part of long ones in which they begin to differ."""
-    are_equal = map(operator.eq, text(first), text(second))
-    common = sum(itertools.takewhile(bool, are_equal))
+    common = common_length(text(first), text(second))
     start = 0 if common < MAX_QUOTED_CHARS * 3 // 4 else common - MAX_QUOTED_CHARS // 2
     return quoted(first, start), quoted(second, start)
 

@@ -226,6 +226,12 @@ def test_transactions_can_be_in_a_text_or_a_log(prefix: str, elements: str, verd
     assert "--model list-append" in check(history, "kv")
 
 
+@pytest.mark.parametrize("start", ["[INFO]", "[2027-01-05 10:00:00]"])
+def test_a_log_that_begins_with_a_bracket_is_not_edn(start: str) -> None:
+    history = "".join(f"{start} jepsen.util - 0 :{kind} :read 1\n" for kind in ("invoke", "ok"))
+    assert check(history, "register").startswith("INVALID")
+
+
 @pytest.mark.parametrize(
     ("model", "write", "read", "wrong"),
     [(LIST_APPEND, ":txn [[:append 1 1]]", ":txn [[:r 1 {}]]", "[7]"), ("register", ":write 1", ":read {}", "7")],
