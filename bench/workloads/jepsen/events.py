@@ -26,7 +26,11 @@ BLOCK_CHARS = 1 << 16
 MAX_QUOTED_CHARS = 60
 _EDN_OR_JSON = re.compile(r"\s*([({#;^]|\[(?![A-Z]+ *\]|\d{4}-\d))")
 """The start of a collection, a tag, a comment or metadata. A log may begin with its level or date in brackets."""
-_LOGGED = re.compile(r"(?:^|\bjepsen\.(?:util|print)(?: -|:)?\s)\s*(\d{1,18}\s+:.*)")
+_LOGGED = re.compile(
+    r"(?:^|\bjepsen\.(?:util|print)(?: -|:)?\s)\s*"
+    r"((?:\d{1,18}\s+:|(?:\d{1,18}\s+|\d*:)(?i:invoke|ok|fail|info)\s).*)"
+)
+"""A client's event, even a damaged one: to skip that could change the verdict."""
 _LOG_EVENT = re.compile(r"(\d+)\s+:(invoke|ok|fail|info)\s+:([\w./*+!?-]+)\s+(.+)")
 _SEPARATORS = re.compile(r"[\s,]*")
 _PLAIN_STRINGS = re.compile(r'(?:[^"]++|"[-\w]*")*+')

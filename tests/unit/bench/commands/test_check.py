@@ -226,6 +226,12 @@ def test_transactions_can_be_in_a_text_or_a_log(prefix: str, elements: str, verd
     assert "--model list-append" in check(history, "kv")
 
 
+@pytest.mark.parametrize("damaged", ["1\tok\t:read\t2", ":ok\t:read\t2", "1:ok :read 2"])
+def test_a_damaged_event_of_a_log_is_not_skipped(damaged: str) -> None:
+    history = f"0 :invoke :read nil\n0 :ok :read nil\n1 :invoke :read nil\n{damaged}\n"
+    assert "line 4: not an event" in check(history, "register")
+
+
 @pytest.mark.parametrize("start", ["[INFO]", "[2027-01-05 10:00:00]"])
 def test_a_log_that_begins_with_a_bracket_is_not_edn(start: str) -> None:
     history = "".join(f"{start} jepsen.util - 0 :{kind} :read 1\n" for kind in ("invoke", "ok"))
