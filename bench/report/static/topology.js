@@ -97,7 +97,7 @@ export function drawTopology(element) {
     // Beside an arrow, a label reads as a fault in that direction.
     const [along, against] = isCut(forward) ? [forward, back] : [back, forward];
     const isOneWay = isCut(forward) !== isCut(back);
-    const faults = isOneWay ? [...along, against.length ? `back: ${against.join(" ")}` : ""] : [...forward, ...back];
+    const faults = isOneWay ? [...along, against.length ? `(back: ${against.join(" ")})` : ""] : [...forward, ...back];
     const labels = [...new Set(faults)].filter((label) => label && label !== "cut");
     const x = (start.x + end.x) / 2;
     const y = (start.y + end.y) / 2;

@@ -210,12 +210,12 @@ def test_link_states_differ_in_shape(fake: FakeCluster, browser: Chrome) -> None
 
 
 @pytest.mark.parametrize("size", [3])
-def test_one_way_link_points_in_the_direction_that_works(fake: FakeCluster, browser: Chrome) -> None:
+def test_one_way_link_points_in_the_direction_that_is_cut(fake: FakeCluster, browser: Chrome) -> None:
     fake.status["link_labels"] = {"n1->n2": CUT, "n3->n1": link_label(LinkState(cut=Mode.HOLD)), "n1->n3": DELAY}
     page = fake.open(browser)
-    assert browser.execute_script(NODE_AT_ARROW, page.find(link("n1", "n2"))) == "n1"
-    assert browser.execute_script(NODE_AT_ARROW, page.find(link("n1", "n3"))) == "n3"
-    assert [page.find(f"{link('n1', 'n3')} text").text] == DELAY
+    assert browser.execute_script(NODE_AT_ARROW, page.find(link("n1", "n2"))) == "n2"
+    assert browser.execute_script(NODE_AT_ARROW, page.find(link("n1", "n3"))) == "n1"
+    assert page.find(f"{link('n1', 'n3')} text").text == f"hold (back: {DELAY[0]})"
 
 
 @pytest.mark.parametrize("size", [3])
