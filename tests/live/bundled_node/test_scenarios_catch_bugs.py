@@ -46,4 +46,5 @@ def test_a_scenario_catches_the_seeded_bug(bug: str, tmp_path: Path) -> None:
 
     output = run_pytest(tmp_path, TESTS / "integration", "-k", scenario, *options).stdout
 
-    assert re.search(rf"^(INVALID|CRASH|FAILED) .*{rule}", output, re.MULTILINE), output
+    # On a busy machine, the cluster's start can already run into the bug.
+    assert re.search(rf"^(INVALID|CRASH|FAILED|n\d did not start:) .*{rule}", output, re.MULTILINE), output
