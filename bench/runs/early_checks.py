@@ -10,7 +10,7 @@ from bench.cluster.backend.fail_fast import FailFastPolicy
 from bench.cluster.backend.protocol import Backend
 from bench.core.case import Rounds
 from bench.core.evidence import Evidence
-from bench.core.timeline import DumpReason, StacksDumped, select
+from bench.core.timeline import StacksDumped
 from bench.core.verdict import CheckResult, Verdict
 from bench.core.violation import is_covered
 from bench.runs import checking
@@ -57,8 +57,4 @@ class EarlyChecks(FailFastPolicy):
 
     def _stacks_at(self, found: CheckResult) -> list[StacksDumped]:
         """Return the nodes' stack dumps for the outage `found`, dumping now if needed. [] for any other violation."""
-        if found.verdict is not Verdict.OUTAGE:
-            return []
-        with self.backend.processes.faults.lock:  # Wait for a dump in progress.
-            dumps = [dump for dump in select(self.backend.timeline, StacksDumped) if dump.at_s >= (found.at_s or 0.0)]
-            return dumps or self.backend.stacks.dump(DumpReason.OUTAGE)
+        return self.backend.stacks.of_outage(found.at_s or 0.0) if found.verdict is Verdict.OUTAGE else []

@@ -49,6 +49,11 @@ class LiveStacks(Stacks):
             dumps = [threads.submit(copy_context().run, self.dump_node, dump_reason, node) for node in running]
             return [dump.result() for dump in dumps]
 
+    def of_outage(self, found_s: float, /) -> list[StacksDumped]:
+        with self._processes.faults.lock:  # Wait for a dump in progress.
+            dumps = [dump for dump in select(self._state.timeline, StacksDumped) if dump.at_s >= found_s]
+            return dumps or self.dump(DumpReason.OUTAGE)
+
     def dump_node(self, dump_reason: DumpReason, name: str) -> StacksDumped:
         """Dump a node's stacks to a file, record that in the timeline, and return the record.
 
@@ -100,10 +105,10 @@ class LiveStacks(Stacks):
             since_s = state.now_s
             results = healthy_majority_is_available(state.evidence()) if self._are_requests_failing() else []
             pause_s = max(POLL_S, (state.now_s - since_s) / CHECK_SHARE)
-            outages_s = {result.since_s for result in results if result.verdict is Verdict.OUTAGE}
-            if outages_s - self._outages_s:
-                self._outages_s |= outages_s
-                self.dump(DumpReason.OUTAGE)
+            for result in results:
+                if result.verdict is Verdict.OUTAGE and result.since_s not in self._outages_s:
+                    self._outages_s.add(result.since_s)
+                    self.of_outage(result.at_s or 0.0)
 
     def _are_requests_failing(self) -> bool:
         """Cheaply check whether all writes, or all linearizable reads, have failed for almost `settings.deadline_s`."""
