@@ -48,6 +48,7 @@ def test_examples_print_what_is_shown(
 @pytest.mark.usefixtures("toxiproxy", "interceptor")
 def test_the_documented_tests_pass_on_the_readmes_database_and_none_is_skipped(tmp_path: Path) -> None:
     programs: dict[str, str] = {}
+    write_files("README.md", tmp_path)
     for page, text in PAGES.items():
         if re.search("<!-- file: test_(?!outage)", text):
             write_files(page, tmp_path)
@@ -110,9 +111,8 @@ def test_the_tutorial_finds_keeps_and_fixes_its_bug(terminal: Terminal) -> None:
             output = run_shell_command(terminal, command)
             # If the load writes the key again before a second read, the evidence cannot rule out a stale read.
             printed = outline(output.replace("lost write or stale read", "lost write").splitlines())
-            expected = outline(shown)
-            if "..." in expected:
-                gap = expected.index("...")
-                printed[gap : gap + 1 + len(printed) - len(expected)] = ["..."]
-            assert printed == expected, output
+            # A violation that only the final checks find is printed with its round.
+            printed = [line for line in printed if not line.startswith(("0 round on", "power_loss:"))]
+            expected = "".join("(.*\n)*" if line == "..." else f"{re.escape(line)}\n" for line in outline(shown))
+            assert re.fullmatch(expected, "".join(f"{line}\n" for line in printed)), output
             assert ("unsynced bytes of log" in output) == ("unsynced bytes of log" in "".join(shown))

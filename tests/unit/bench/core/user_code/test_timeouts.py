@@ -143,10 +143,12 @@ def test_cleanup_is_not_interrupted() -> None:
 
 
 def test_handler_and_watchdog_are_removed_afterwards() -> None:
-    before = (signal.getsignal(SIGNAL), set(threading.enumerate()))
+    handler = signal.getsignal(SIGNAL)
+    threads = set(threading.enumerate())
     with pytest.raises(TimeLimitError), time_limit(SHORT_S):
         sleeps()
-    assert (signal.getsignal(SIGNAL), set(threading.enumerate())) == before
+    assert signal.getsignal(SIGNAL) == handler
+    assert set(threading.enumerate()) <= threads  # The thread of an earlier test may have ended meanwhile.
 
 
 def test_limit_has_no_effect_outside_main_thread() -> None:
