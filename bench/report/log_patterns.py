@@ -67,9 +67,8 @@ def _pattern(message: str) -> str:
     if text.startswith("{") and ('msg"' in text or 'message"' in text):
         text = " ".join(JSON_MESSAGE.findall(text))
     words = WORD.findall(f" {text}".replace(" -", " "))  # A leading hyphen does not make a word an ID.
-    return " ".join(
-        word for word in words if len(word) > 1 or word.islower()
-    )  # A lone capital is a tag, as for a role.
+    # A lone capital is a tag, as for a role.
+    return " ".join(word for word in words if len(word) > 1 or word.islower())
 
 
 def severity_of(message: str, pattern: str) -> Severity:
