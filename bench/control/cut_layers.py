@@ -7,7 +7,7 @@ from faults.links import Link
 
 
 class CutLayers:
-    """The links of each cut that is still in effect, oldest first. Not thread-safe.
+    """The active cuts as sets of links, oldest first. Not thread-safe.
 
     The injector cannot tell which links an undo must leave cut, because there a new cut replaces an earlier one.
     Each method takes `cut`, the links that are cut before its change.

@@ -1,4 +1,4 @@
-"""What a log message says, judged by its words alone. No word here is one system's own.
+"""The pattern and severity of a log message, from words that are specific to no system.
 
 A message's pattern is its words, without numbers, IDs and paths. Messages with the same pattern are of one kind.
 """
