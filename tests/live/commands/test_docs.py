@@ -24,6 +24,11 @@ from bench.cluster.round_engine import load
 load.WRITES_PER_S = load.READS_PER_S = 6
 """
 """A conftest.py for the tutorial's replays. The full load, which its search keeps, saturates two cores."""
+OTHER_NAMES = re.compile("(?:lost.write.or.)?stale([ _])read")
+"""The other names of the tutorial's lost write, in prose and in the name of its test.
+
+The load may write the key again before a second read, and one disk may happen to keep the unsynced write.
+"""
 
 
 @pytest.mark.parametrize("page", pages_with("live"))
@@ -104,13 +109,13 @@ def test_the_tutorial_finds_keeps_and_fixes_its_bug(terminal: Terminal) -> None:
     shutil.copytree(ROOT / "docs/tutorials/quorumdb", terminal.folder, dirs_exist_ok=True)
     assert (terminal.folder / "quorumdb.toml").read_text() in page
     (terminal.folder / "conftest.py").write_text(LIGHT_LOAD)
+    terminal.environment["COLUMNS"] = "200"  # pytest omits a failure's message if the test's name fills the line.
     for kind, block in re.findall(r"(?s)(<!-- tutorial -->\n```console|```diff)\n(.*?)```", page):
         if kind == "```diff":
             apply_diff(block, terminal.folder / "quorumdb.py")
         for command, *shown in map(str.splitlines, block.split("$ ")[1:]):
             output = run_shell_command(terminal, command)
-            # If the load writes the key again before a second read, the evidence cannot rule out a stale read.
-            printed = outline(output.replace("lost write or stale read", "lost write").splitlines())
+            printed = outline(OTHER_NAMES.sub(r"lost\1write", output).splitlines())
             # A violation that only the final checks find is printed with its round.
             printed = [line for line in printed if not line.startswith(("0 round on", "power_loss:"))]
             expected = "".join("(.*\n)*" if line == "..." else f"{re.escape(line)}\n" for line in outline(shown))
