@@ -9,7 +9,7 @@ from faults.links import Link
 class CutLayers:
     """The active cuts as sets of links, oldest first. Not thread-safe.
 
-    The injector cannot tell which links an undo must leave cut, because there a new cut replaces an earlier one.
+    In the injector, a new cut replaces an earlier one. An undo needs these layers to keep the earlier cut's links cut.
     Each method takes `cut`, the links that are cut before its change.
     """
 

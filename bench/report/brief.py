@@ -161,7 +161,7 @@ def _evidence(view: RunView, result: CheckResult, explanation: Explanation | Non
 def may_be_logged(result: CheckResult, evidence: Evidence) -> bool:
     """Return whether the nodes' logs can name the cause of `result`.
 
-    A node does not notice a stale read. But if it has restarted since the write, its log can tell what it has lost.
+    A stale read leaves no log line. But if the node has restarted since the write, its log may show the lost data.
     """
     if result.anomaly not in OLD_READS:
         return True

@@ -1,7 +1,7 @@
-"""The place where a test failed. A replay uses it to tell one failure from another.
+"""The source location of a test's failure, which distinguishes failures in a replay.
 
-A check's violation has a failure signature of its own. All failures of the test itself share one, so a replay gives
-each the signature of its place.
+Each violation of a check has its own failure signature. All failures of the test itself would share one signature, so a
+replay derives theirs from the location.
 """
 
 import linecache
