@@ -316,7 +316,7 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
     """The client file: a Python file with a function for each request or action that has no table."""
     max_value_bytes: Annotated[int, msgspec.Meta(ge=MIN_VALUE_BYTES)] | None = None
     """The size of the largest value that the system accepts. The bench shortens its own values to that. Without this
-    key, they have up to 10 KB."""
+    key, they have up to 10 KB, and up to 64 KiB in the round `large_snapshot`."""
     tls: TlsTable | None = None
     """Set this if the client port speaks HTTPS. An empty table is enough for a self-signed certificate."""
 
