@@ -13,6 +13,12 @@ MAX_PER_CORE = 4
 WINDOW_S = 5.0
 IDLE = 0.75
 """The CPU utilization below which a cluster is added."""
+MAX_DEMAND = 1.125
+"""The limit for the CPU demand that is expected with one more cluster, as a share of the cores.
+
+It matters only on a single core, where a second cluster doubles the demand. Their final reads can then starve the nodes
+of both, which looks like an outage.
+"""
 BUSY = 0.93
 """The CPU utilization above which a search drops a cluster, if it runs more than one per core."""
 MEMORY_S = 60.0
@@ -89,11 +95,12 @@ class ClusterCount:
         # A cluster is idle while its round waits for a timeout, so a short lull leaves no room for another.
         memory_s = LOADED_MEMORY_S if len(self._loaded) >= running > 0 else MEMORY_S
         self._average += (self._busy - self._average) * WINDOW_S / memory_s
-        has_room = self._count < self._usual or self._average < IDLE
+        demand = self._average * (self._count + 1) / self._count
+        has_room = self._count < self._usual or (self._average < IDLE and demand < MAX_DEMAND)
         if self._busy > (BUSY if running > self._one_per_core else OVERLOADED):
             self._count = max(1, running - 1)  # A dropped cluster runs on until its case ends, and counts until then.
         elif self._busy < IDLE and has_room:
-            self._average = min(BUSY, self._average * (self._count + 1) / self._count)
+            self._average = min(BUSY, demand)
             self._count = min(self._count + 1, self._most)
         else:
             return

@@ -14,7 +14,7 @@ from bench.core.capabilities import NOT_LIVE
 from bench.core.case import Case, Rounds
 from bench.core.verdict import Verdict
 from bench.scenarios.rounds import ROUNDS
-from bench.search.capacity import OVERLOADED, WINDOW_S, ClusterCount, busy_share
+from bench.search.capacity import MAX_PER_CORE, OVERLOADED, WINDOW_S, ClusterCount, busy_share
 from bench.search.cases import SearchSpace
 from bench.search.context import CaseEvent, SearchContext
 from bench.search.order import Order
@@ -271,6 +271,17 @@ def test_clusters_are_added_until_the_cores_are_nearly_busy(share_per_cluster: f
     for _ in range(40):
         count, now_s = capacity(count), now_s + WINDOW_S
     assert count == expected
+
+
+@pytest.mark.parametrize(("share_per_cluster", "expected"), [(0.4, 2), (0.65, 1)])
+def test_a_single_core_gets_a_second_cluster_only_if_both_fit(share_per_cluster: float, expected: int) -> None:
+    now_s = 0.0
+    counts = [0]
+    capacity = ClusterCount(MAX_PER_CORE, lambda: min(1.0, counts[-1] * share_per_cluster), lambda: now_s)
+    for _ in range(40):
+        counts.append(capacity(counts[-1]))
+        now_s += WINDOW_S
+    assert max(counts) == expected
 
 
 def test_an_overload_drops_one_cluster_and_waits_for_its_case_to_end() -> None:
