@@ -106,7 +106,15 @@ def data_faults(cluster: Cluster) -> None:
             cluster.wait(HIT_S, until=lambda: cluster.status(target.node) or not cluster.is_running(target.node))
             cluster.wait(REJOIN_S)
             if cluster.supports("members"):
-                cluster.wait(LISTED_S, until=lambda: target.node in cluster.members())
+                cluster.wait(LISTED_S, until=lambda: target.node in listed_members(cluster))
+
+
+def listed_members(cluster: Cluster) -> tuple[str, ...]:
+    """Return the members that the leader lists. Without leaders, ask the first node, which is not the target."""
+    if cluster.supports("leader"):
+        return cluster.members()
+    status = cluster.status(cluster.nodes[0])
+    return status.members if status else ()
 
 
 def hold_until_hit(cluster: Cluster, fault: AnyFault) -> None:
