@@ -13,12 +13,6 @@ MAX_PER_CORE = 4
 WINDOW_S = 5.0
 IDLE = 0.75
 """The CPU utilization below which a cluster is added."""
-MAX_DEMAND = 1.125
-"""The limit for the CPU demand that is expected with one more cluster, as a share of the cores.
-
-It matters only on a single core, where a second cluster doubles the demand. Their final reads can then starve the nodes
-of both, which looks like an outage.
-"""
 BUSY = 0.93
 """The CPU utilization above which a search drops a cluster, if it runs more than one per core."""
 MEMORY_S = 60.0
@@ -33,7 +27,13 @@ SPARE_BYTES = 3 << 30
 
 
 def most_clusters() -> int:
-    return max(1, round(MAX_PER_CORE * host.cores()))
+    """Return the limit of clusters that a search runs at once on the cores that this process may use.
+
+    A single core gets one cluster, even while that one idles. A second doubles the demand once both are active, which
+    can starve the nodes of both into elections without end. That would be reported as an outage.
+    """
+    cores = host.cores()
+    return round(MAX_PER_CORE * cores) if round(cores) > 1 else 1
 
 
 def busy_share(meter: host.CpuMeter) -> float:
@@ -95,12 +95,11 @@ class ClusterCount:
         # A cluster is idle while its round waits for a timeout, so a short lull leaves no room for another.
         memory_s = LOADED_MEMORY_S if len(self._loaded) >= running > 0 else MEMORY_S
         self._average += (self._busy - self._average) * WINDOW_S / memory_s
-        demand = self._average * (self._count + 1) / self._count
-        has_room = self._count < self._usual or (self._average < IDLE and demand < MAX_DEMAND)
+        has_room = self._count < self._usual or self._average < IDLE
         if self._busy > (BUSY if running > self._one_per_core else OVERLOADED):
             self._count = max(1, running - 1)  # A dropped cluster runs on until its case ends, and counts until then.
         elif self._busy < IDLE and has_room:
-            self._average = min(BUSY, demand)
+            self._average = min(BUSY, self._average * (self._count + 1) / self._count)
             self._count = min(self._count + 1, self._most)
         else:
             return

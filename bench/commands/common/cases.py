@@ -42,7 +42,7 @@ json_option = click.option("--json", "wants_json", is_flag=True, help="Print the
 def case_options(function: Callable[..., None]) -> Callable[..., None]:
     """Add the `CaseOptions` to a command, which receives them as its first argument."""
     black_box = "Check only what clients and status requests can see, as for a third-party system."
-    jobs = "The number of cases to run in parallel. By default, as many as keep the cores busy."
+    jobs = "The number of cases to run in parallel. By default, as many as keep the cores busy; on one core, one."
 
     @system_option
     @click.option("--black-box", "visibility", type=Visibility, flag_value=Visibility.BLACK_BOX, help=black_box)

@@ -14,7 +14,7 @@ from bench.core.capabilities import NOT_LIVE
 from bench.core.case import Case, Rounds
 from bench.core.verdict import Verdict
 from bench.scenarios.rounds import ROUNDS
-from bench.search.capacity import MAX_PER_CORE, OVERLOADED, WINDOW_S, ClusterCount, busy_share
+from bench.search.capacity import OVERLOADED, WINDOW_S, ClusterCount, busy_share, most_clusters
 from bench.search.cases import SearchSpace
 from bench.search.context import CaseEvent, SearchContext
 from bench.search.order import Order
@@ -264,24 +264,17 @@ def test_a_fault_that_the_system_cannot_have_is_not_required(tmp_path: Path) -> 
     assert result_of(space, ("kill", "pause", "cut"), MET).verdict is Verdict.VALID
 
 
-@pytest.mark.parametrize(("share_per_cluster", "expected"), [(0.01, 8), (0.2, 4), (0.4, 2), (0.6, 2), (2.0, 1)])
-def test_clusters_are_added_until_the_cores_are_nearly_busy(share_per_cluster: float, expected: int) -> None:
+@pytest.mark.parametrize(("cores", "expected"), [(0.1, 1), (1, 1), (1.25, 1), (1.5, 6), (2, 8)])
+def test_only_a_machine_with_several_cores_gets_a_second_cluster(
+    monkeypatch: pytest.MonkeyPatch, cores: float, expected: int
+) -> None:
+    monkeypatch.setattr(host, "cores", lambda: cores)
     now_s, count = 0.0, 0
-    capacity = ClusterCount(8, lambda: count * share_per_cluster, lambda: now_s)
+    capacity = ClusterCount(most_clusters(), lambda: 0.0, lambda: now_s, idle=(0,))
     for _ in range(40):
-        count, now_s = capacity(count), now_s + WINDOW_S
-    assert count == expected
-
-
-@pytest.mark.parametrize(("share_per_cluster", "expected"), [(0.4, 2), (0.65, 1)])
-def test_a_single_core_gets_a_second_cluster_only_if_both_fit(share_per_cluster: float, expected: int) -> None:
-    now_s = 0.0
-    counts = [0]
-    capacity = ClusterCount(MAX_PER_CORE, lambda: min(1.0, counts[-1] * share_per_cluster), lambda: now_s)
-    for _ in range(40):
-        counts.append(capacity(counts[-1]))
         now_s += WINDOW_S
-    assert max(counts) == expected
+        count = capacity(count)
+    assert count == expected
 
 
 def test_an_overload_drops_one_cluster_and_waits_for_its_case_to_end() -> None:
