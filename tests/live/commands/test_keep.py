@@ -96,7 +96,7 @@ def test_a_config_can_name_its_own_way_to_get_stacks(terminal: Terminal) -> None
 def test_without_keep_the_report_has_the_stacks_too(terminal: Terminal) -> None:
     output = final_output(terminal.start(*PYTEST, "test_outage.py"))
     assert ": merge_on_peer (quorumdb.py:" in output, output
-    assert len(list(terminal.folder.glob("runs/*/*/nodes/n1/stacks-*-outage.txt"))) == 1
+    assert list(terminal.folder.glob("runs/*/*/nodes/n1/stacks-*-outage.txt"))
 
 
 def test_at_the_prompt_of_pdb_the_nodes_run_and_the_faults_are_active(terminal: Terminal) -> None:

@@ -6,6 +6,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -13,12 +14,14 @@ import psutil
 import pytest
 
 from bench.backends.live.waiting import wait_until
-from bench.core.timeline import Stack
+from bench.cluster.cluster import Cluster
+from bench.core.timeline import Stack, StacksDumped
 from bench.systems.stacks.runtimes import attach_commands, dump_of
 from bench.systems.stacks.threads import NoStacksError, counted_stacks
 from faults.processes import tracing
 from faults.processes.managed import ManagedProcess, launch_program
 from tests.live.clusters import TOYS
+from tests.live.disks.store import run_store
 from tests.marks import require_program
 
 STUCK = TOYS / "stuck"
@@ -66,6 +69,21 @@ def assert_stuck_at(process: ManagedProcess, expected: Sequence[tuple[int, str]]
 def test_python_shows_its_threads(start: Start) -> None:
     process = start(sys.executable, STUCK / "stuck.py")
     assert_stuck_at(process, [(3, "wait_for_lock (stuck.py:9)")])
+
+
+def test_an_outage_is_dumped_once_however_many_checks_find_it(tmp_path: Path) -> None:
+    found: list[list[StacksDumped]] = []
+
+    def scenario(cluster: Cluster) -> None:
+        backend = cluster.backend
+        with ThreadPoolExecutor() as threads:
+            found.extend(threads.map(backend.stacks.of_outage, [backend.now_s] * 2))
+        found.append(backend.stacks.of_outage(backend.now_s))
+
+    run_store(tmp_path, scenario, "{data}")
+
+    (first,), (concurrent,), (of_next_outage,) = found
+    assert first == concurrent != of_next_outage
 
 
 def test_nodejs_has_a_debugger_but_no_stacks(start: Start) -> None:
