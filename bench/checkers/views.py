@@ -81,7 +81,7 @@ def _outages(evidence: Evidence, ready: Ready, calm_since_s: float, calm_until_s
         if ready.has_workload and not _has_written(evidence, since_s, (since_s + due_s) / 2):
             continue  # An idle cluster need not make progress, and one that refuses writes fails another check.
         known = [polled for polled in polls if polled.at_s <= due_s]
-        found = views.disagreements(known[-1], membership.with_clients, membership.removed)
+        found = views.disagreements(known[-1], membership.with_clients, membership.removed, membership.damaged_members)
         reason = f"with no fault active, the views differed for {until_s - since_s:.1f} s: {views.summary(found)}"
         nodes = tuple(dict.fromkeys(node for disagreement in found for node in disagreement.nodes))
         result = CheckResult(CHECK, Verdict.OUTAGE, reason, due_s, views.describe_disagreements(known, membership))
@@ -93,9 +93,10 @@ def _disagreement_intervals(polls: Sequence[ViewsPolled], membership: Membership
     """Yield the intervals in which the nodes reported different members or leaders. The last may end at infinity."""
     members = membership.with_clients
     removed = membership.removed
+    damaged = membership.damaged_members
     split_s = None
     for polled in polls:
-        is_split = len(polled.views) >= len(members) and bool(views.disagreements(polled, members, removed))
+        is_split = views.is_complete(polled, members) and bool(views.disagreements(polled, members, removed, damaged))
         if is_split and split_s is None:
             split_s = polled.at_s
         elif not is_split and split_s is not None:

@@ -161,7 +161,7 @@ class RecoveryChecklist:
             ChecklistRow(CLUSTER, RecoveryCheck.READ, *self._cluster_read()),
             *(ChecklistRow(node, RecoveryCheck.READ, *self._read(node)) for node in members),
             ChecklistRow(CLUSTER, RecoveryCheck.MEMBERS, *self._members()),
-            ChecklistRow(CLUSTER, RecoveryCheck.LEADER, *self._views("leader", views.of_leader)),
+            ChecklistRow(CLUSTER, RecoveryCheck.LEADER, *self._leader()),
         ]
 
     @cached_property
@@ -262,7 +262,7 @@ class RecoveryChecklist:
         result = CheckState.INCONCLUSIVE, f"did not report its {part} on every member"
         agreed: ViewsPolled | None = None
         for polled in evidence.records(ViewsPolled):
-            if polled.since_s < self.since_s or not {view.node for view in polled.views}.issuperset(members):
+            if polled.since_s < self.since_s or not views.is_complete(polled, members):
                 continue
             if found := views.summary(compare(polled, members)):
                 result = CheckState.REFUSED, f"did not agree on its {part}: {found}"
@@ -275,6 +275,9 @@ class RecoveryChecklist:
                 if awake_between(self._freezes, agreed.at_s, polled.at_s) >= needed_s:
                     return CheckState.MET, f"as reported by {listed(reporting)} at {polled.at_s:.4f}"
         return result
+
+    def _leader(self) -> Result:
+        return self._views("leader", partial(views.of_leader, damaged=self.membership.damaged_members))
 
     def _members(self) -> Result:
         state, detail = self._views("members", partial(views.of_members, removed=self.membership.removed))

@@ -57,7 +57,7 @@ def differing_views(backend: Backend) -> list[Disagreement]:
     polled = backend.poll_views()
     membership = backend.membership()
     running = list(filter(backend.processes.is_running, membership.with_clients))
-    return disagreements(polled, running, membership.removed)
+    return disagreements(polled, running, membership.removed, membership.damaged_members)
 
 
 def running_statuses(backend: Backend) -> dict[str, NodeStatus | None]:

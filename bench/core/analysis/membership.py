@@ -109,6 +109,11 @@ class Membership(dict[str, MemberState]):
         return [node for node, member_state in self.items() if member_state is MemberState.REMOVED]
 
     @property
+    def damaged_members(self) -> list[str]:
+        """The `damaged` nodes that the bench has neither removed nor held back."""
+        return [node for node, member_state in self.items() if member_state is MemberState.DAMAGED]
+
+    @property
     def held_back(self) -> list[str]:
         return [node for node, member_state in self.items() if member_state is MemberState.HELD_BACK]
 

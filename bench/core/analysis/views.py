@@ -21,12 +21,14 @@ class Disagreement(NamedTuple):
     nodes: tuple[str, ...]
 
 
-def disagreements(polled: ViewsPolled, members: Collection[str], removed: Collection[str] = ()) -> list[Disagreement]:
+def disagreements(
+    polled: ViewsPolled, members: Collection[str], removed: Collection[str] = (), damaged: Collection[str] = ()
+) -> list[Disagreement]:
     """Return the disagreements of `members` about membership and the leader. Unresponsive members are ignored.
 
-    `removed` are the nodes that have left on request.
+    `removed` are the nodes that have left on request. `damaged` still belong to the cluster, but need not agree.
     """
-    return [*of_members(polled, members, removed), *of_leader(polled, members)]
+    return [*of_members(polled, members, removed), *of_leader(polled, members, damaged)]
 
 
 def of_members(polled: ViewsPolled, members: Collection[str], removed: Collection[str] = ()) -> Iterator[Disagreement]:
@@ -53,14 +55,15 @@ def of_members(polled: ViewsPolled, members: Collection[str], removed: Collectio
             yield Disagreement(sentence, tuple(keeping))
 
 
-def of_leader(polled: ViewsPolled, members: Collection[str]) -> Iterator[Disagreement]:
-    """Yield a disagreement unless the polled members name the same, responding leader. Leaderless systems pass."""
+def of_leader(polled: ViewsPolled, members: Collection[str], damaged: Collection[str] = ()) -> Iterator[Disagreement]:
+    """Yield a disagreement unless the polled members name the same, responding leader. Leaderless systems pass.
+
+    In some systems only the leader reports who leads, and a `damaged` node can be elected. So those nodes are compared
+    instead if none of `members` reports a leader, or that it knows none.
+    """
     if not polled.has_leader:
         return
-    by_leader: dict[str, list[str]] = defaultdict(list)
-    for view in polled.views:
-        if view.node in members and view.leader is not None:
-            by_leader[view.leader].append(view.node)
+    by_leader = _by_leader(polled, members) or _by_leader(polled, damaged)
     if not any(by_leader):
         yield Disagreement("no node names a leader", ())
         return
@@ -78,6 +81,15 @@ def of_leader(polled: ViewsPolled, members: Collection[str]) -> Iterator[Disagre
         yield Disagreement(f"{sentence}, but {listed(clauses)}", tuple(misdirecting))
 
 
+def _by_leader(polled: ViewsPolled, nodes: Collection[str]) -> dict[str, list[str]]:
+    """Group `nodes` by the leader that they report, which is "" if they know none."""
+    by_leader: dict[str, list[str]] = defaultdict(list)
+    for view in polled.views:
+        if view.node in nodes and view.leader is not None:
+            by_leader[view.leader].append(view.node)
+    return by_leader
+
+
 def _misdirecting(polled: ViewsPolled, members: Collection[str], leader: str) -> dict[str, str]:
     """Map each node that directs clients to a node other than `leader` to that wrong target."""
     non_members = {view.node for view in polled.views}.difference(members)
@@ -87,6 +99,11 @@ def _misdirecting(polled: ViewsPolled, members: Collection[str], leader: str) ->
 def _names(nodes: Sequence[str], leader: str) -> str:
     verb = "name" if len(nodes) > 1 else "names"
     return f"{listed(nodes)} {verb} {leader or 'no leader'}"
+
+
+def is_complete(polled: ViewsPolled, members: Collection[str]) -> bool:
+    """Return whether all of `members` responded to this poll."""
+    return {view.node for view in polled.views}.issuperset(members)
 
 
 def leaders(polled: ViewsPolled, members: Collection[str]) -> set[str]:
@@ -132,9 +149,10 @@ def disagreement_starts(timeline: Iterable[Record], membership: Membership) -> d
     """Map each current disagreement between nodes about the members or the leader to the time at which it began."""
     members = membership.with_clients
     removed = membership.removed
+    damaged = membership.damaged_members
     since_s: dict[Disagreement, float] = {}
     for polled in select(timeline, ViewsPolled):
-        since_s = {found: since_s.get(found, polled.at_s) for found in disagreements(polled, members, removed)}
+        since_s = {found: since_s.get(found, polled.at_s) for found in disagreements(polled, members, removed, damaged)}
     return since_s
 
 

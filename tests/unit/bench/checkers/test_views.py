@@ -8,6 +8,7 @@ from bench.core.analysis.views import disagreement_starts, disagreements, summar
 from bench.core.evidence import Evidence
 from bench.core.status import NodeStatus, view_of
 from bench.core.timeline import (
+    FileDamaged,
     Ready,
     Record,
     RecoveryBegan,
@@ -97,6 +98,38 @@ def test_views_may_differ_during_a_fault() -> None:
 
 def test_an_idle_store_need_not_agree() -> None:
     assert verdicts(has_workload=True) == [Verdict.SKIPPED]
+
+
+DAMAGE = FileDamaged(1, "n3", "log", 0, 1)
+
+
+@pytest.mark.parametrize(
+    ("names", "is_agreed"),
+    [
+        pytest.param((None, None, "n3"), True, id="it leads, and followers never name a leader"),
+        pytest.param(("n3", "n3", "n3"), True, id="it leads, and all name it"),
+        pytest.param(("n1", None, "n3"), True, id="it usurps"),
+        pytest.param(("", "", "n3"), False, id="it claims to lead, and the others know no leader"),
+        pytest.param((None, None, None), False, id="no node leads"),
+    ],
+)
+def test_a_damaged_node_may_lead(names: tuple[str | None, ...], is_agreed: bool) -> None:
+    views = leaders(*names).views
+    polls = [ViewsPolled(at_s, at_s, views, has_leader=True) for at_s in (6, 12)]
+    assert verdicts(DAMAGE, *polls) == ([] if is_agreed else [Verdict.OUTAGE])
+
+    began = RecoveryBegan(3, "keys", 0, lacks=("workload", "members"))
+    timeline = in_order(*(Started(0, node) for node in NODES), DAMAGE, began, *polls, RecoveryFinished(20, 3))
+    assert (recovery_checks_pass(Evidence((), {}, timeline))[0].verdict is Verdict.VALID) == is_agreed
+
+
+def test_a_node_outside_the_cluster_cannot_be_its_leader() -> None:
+    assert summary(disagreements(leaders(None, None, "n3"), ["n1", "n2"], ["n3"])) == "no node names a leader"
+
+
+def test_the_view_of_a_damaged_node_does_not_make_up_for_a_silent_member() -> None:
+    views = (View("n1", None, None), View("n3", None, None))
+    assert Verdict.OUTAGE not in verdicts(DAMAGE, ViewsPolled(6, 6, views, has_leader=True))
 
 
 def recovery_without_data(fault: Cut | Pause, polls: dict[int, tuple[View, ...]]) -> CheckResult:
