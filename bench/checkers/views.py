@@ -96,7 +96,8 @@ def _disagreement_intervals(polls: Sequence[ViewsPolled], membership: Membership
     damaged = membership.damaged_members
     split_s = None
     for polled in polls:
-        is_split = views.is_complete(polled, members) and bool(views.disagreements(polled, members, removed, damaged))
+        is_complete = views.is_complete(polled, members, damaged)
+        is_split = is_complete and bool(views.disagreements(polled, members, removed, damaged))
         if is_split and split_s is None:
             split_s = polled.at_s
         elif not is_split and split_s is not None:

@@ -117,7 +117,7 @@ class Waits:
         return probes
 
     def _is_majority_running(self) -> bool:
-        members = self.backend.membership().members
+        members = self.backend.membership().with_damaged
         return 2 * sum(map(self.backend.processes.is_running, members)) > len(members)
 
     def for_election(

@@ -161,7 +161,7 @@ class RecoveryChecklist:
             ChecklistRow(CLUSTER, RecoveryCheck.READ, *self._cluster_read()),
             *(ChecklistRow(node, RecoveryCheck.READ, *self._read(node)) for node in members),
             ChecklistRow(CLUSTER, RecoveryCheck.MEMBERS, *self._members()),
-            ChecklistRow(CLUSTER, RecoveryCheck.LEADER, *self._leader()),
+            ChecklistRow(CLUSTER, RecoveryCheck.LEADER, *self._views("leader", views.of_leader)),
         ]
 
     @cached_property
@@ -258,26 +258,27 @@ class RecoveryChecklist:
         if part in self._began.lacks:
             return CheckState.SKIPPED, f"the system config has no `{part}`"
         members = [node for node in self.membership.with_clients if node not in self._down]
+        damaged = self.membership.damaged_members
         needed_s = agreement_s(evidence, self._began)
         result = CheckState.INCONCLUSIVE, f"did not report its {part} on every member"
         agreed: ViewsPolled | None = None
+        last_leaders: set[str] = set()
         for polled in evidence.records(ViewsPolled):
             if polled.since_s < self.since_s or not views.is_complete(polled, members):
                 continue
-            if found := views.summary(compare(polled, members)):
+            nodes = views.compared_nodes(polled, members, damaged)
+            if found := views.summary(compare(polled, nodes)):
                 result = CheckState.REFUSED, f"did not agree on its {part}: {found}"
                 agreed = None
             elif reporting := [view.node for view in polled.views if getattr(view, part) is not None]:
-                if agreed and part == "leader" and views.leaders(agreed, members) != views.leaders(polled, members):
+                leaders = views.leaders(polled, nodes)
+                if agreed and part == "leader" and leaders != last_leaders:
                     result = CheckState.REFUSED, f"kept no leader for {needed_s:g} s"
                     agreed = None
-                agreed = agreed or polled
+                agreed, last_leaders = agreed or polled, leaders
                 if awake_between(self._freezes, agreed.at_s, polled.at_s) >= needed_s:
                     return CheckState.MET, f"as reported by {listed(reporting)} at {polled.at_s:.4f}"
         return result
-
-    def _leader(self) -> Result:
-        return self._views("leader", partial(views.of_leader, damaged=self.membership.damaged_members))
 
     def _members(self) -> Result:
         state, detail = self._views("members", partial(views.of_members, removed=self.membership.removed))

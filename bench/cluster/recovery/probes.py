@@ -116,7 +116,7 @@ def is_cut_off(backend: Backend, node: str, at_s: float | None = None) -> bool:
     unreachable = unreachable_peers(node, active, backend.plan.settings)
     if not unreachable:
         return False
-    members = backend.membership().members
+    members = backend.membership().with_damaged
     return 2 * len(unreachable.intersection(members)) >= len(members)
 
 

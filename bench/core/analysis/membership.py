@@ -114,6 +114,11 @@ class Membership(dict[str, MemberState]):
         return [node for node, member_state in self.items() if member_state is MemberState.DAMAGED]
 
     @property
+    def with_damaged(self) -> list[str]:
+        """The members and the damaged members. The system counts both toward a majority."""
+        return [*self.members, *self.damaged_members]
+
+    @property
     def held_back(self) -> list[str]:
         return [node for node, member_state in self.items() if member_state is MemberState.HELD_BACK]
 

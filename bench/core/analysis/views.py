@@ -26,9 +26,27 @@ def disagreements(
 ) -> list[Disagreement]:
     """Return the disagreements of `members` about membership and the leader. Unresponsive members are ignored.
 
-    `removed` are the nodes that have left on request. `damaged` still belong to the cluster, but need not agree.
+    `removed` are the nodes that have left on request. For `damaged`, see `compared_nodes`.
     """
-    return [*of_members(polled, members, removed), *of_leader(polled, members, damaged)]
+    nodes = compared_nodes(polled, members, damaged)
+    return [*of_members(polled, nodes, removed), *of_leader(polled, nodes)]
+
+
+def compared_nodes(polled: ViewsPolled, members: Collection[str], damaged: Collection[str]) -> list[str]:
+    """Return `members`, and each of the `damaged` nodes that claims to lead if no member contradicts it.
+
+    A damaged node need not agree with the others. But it can be elected, and in some systems only the leader reports
+    who leads, or has the list of members.
+    """
+    named = _reported_leaders(polled, members)
+    claimants = (view.node for view in polled.views if view.node in damaged and view.leader == view.node)
+    return [*members, *(node for node in claimants if named <= {node})]
+
+
+def is_complete(polled: ViewsPolled, members: Collection[str], damaged: Collection[str] = ()) -> bool:
+    """Return whether all `members` responded to this poll, and also all `damaged` nodes if one of those may lead."""
+    may_lead = damaged if polled.has_leader and not _reported_leaders(polled, members) else ()
+    return {view.node for view in polled.views}.issuperset([*members, *may_lead])
 
 
 def of_members(polled: ViewsPolled, members: Collection[str], removed: Collection[str] = ()) -> Iterator[Disagreement]:
@@ -55,15 +73,14 @@ def of_members(polled: ViewsPolled, members: Collection[str], removed: Collectio
             yield Disagreement(sentence, tuple(keeping))
 
 
-def of_leader(polled: ViewsPolled, members: Collection[str], damaged: Collection[str] = ()) -> Iterator[Disagreement]:
-    """Yield a disagreement unless the polled members name the same, responding leader. Leaderless systems pass.
-
-    In some systems only the leader reports who leads, and a `damaged` node can be elected. So those nodes are compared
-    instead if none of `members` reports a leader, or that it knows none.
-    """
+def of_leader(polled: ViewsPolled, members: Collection[str]) -> Iterator[Disagreement]:
+    """Yield a disagreement unless the polled members name the same, responding leader. Leaderless systems pass."""
     if not polled.has_leader:
         return
-    by_leader = _by_leader(polled, members) or _by_leader(polled, damaged)
+    by_leader: dict[str, list[str]] = defaultdict(list)
+    for view in polled.views:
+        if view.node in members and view.leader is not None:
+            by_leader[view.leader].append(view.node)
     if not any(by_leader):
         yield Disagreement("no node names a leader", ())
         return
@@ -81,15 +98,6 @@ def of_leader(polled: ViewsPolled, members: Collection[str], damaged: Collection
         yield Disagreement(f"{sentence}, but {listed(clauses)}", tuple(misdirecting))
 
 
-def _by_leader(polled: ViewsPolled, nodes: Collection[str]) -> dict[str, list[str]]:
-    """Group `nodes` by the leader that they report, which is "" if they know none."""
-    by_leader: dict[str, list[str]] = defaultdict(list)
-    for view in polled.views:
-        if view.node in nodes and view.leader is not None:
-            by_leader[view.leader].append(view.node)
-    return by_leader
-
-
 def _misdirecting(polled: ViewsPolled, members: Collection[str], leader: str) -> dict[str, str]:
     """Map each node that directs clients to a node other than `leader` to that wrong target."""
     non_members = {view.node for view in polled.views}.difference(members)
@@ -101,14 +109,14 @@ def _names(nodes: Sequence[str], leader: str) -> str:
     return f"{listed(nodes)} {verb} {leader or 'no leader'}"
 
 
-def is_complete(polled: ViewsPolled, members: Collection[str]) -> bool:
-    """Return whether all of `members` responded to this poll."""
-    return {view.node for view in polled.views}.issuperset(members)
-
-
 def leaders(polled: ViewsPolled, members: Collection[str]) -> set[str]:
     """Return the names that `members` reported as their leader in this poll."""
-    return {view.leader for view in polled.views if view.node in members and view.leader}
+    return _reported_leaders(polled, members) - {""}
+
+
+def _reported_leaders(polled: ViewsPolled, members: Collection[str]) -> set[str]:
+    """Return `leaders`, and "" if a member reported that it knows none."""
+    return {view.leader for view in polled.views if view.node in members and view.leader is not None}
 
 
 def have_dropped_a_member(evidence: Evidence) -> bool:

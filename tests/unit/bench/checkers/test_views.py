@@ -103,6 +103,14 @@ def test_an_idle_store_need_not_agree() -> None:
 DAMAGE = FileDamaged(1, "n3", "log", 0, 1)
 
 
+def recovers(*records: Record) -> bool:
+    """Return whether a cluster that reports only its leader passes a recovery phase from 3 s on."""
+    began = RecoveryBegan(3, "keys", 0, lacks=("workload", "members"))
+    start = [*(Started(0, node) for node in NODES), *active(Pause("n1"), 0.5, 1)]
+    timeline = in_order(*start, began, *records, RecoveryFinished(20, 3))
+    return recovery_checks_pass(Evidence((), {}, timeline))[0].verdict is Verdict.VALID
+
+
 @pytest.mark.parametrize(
     ("names", "is_agreed"),
     [
@@ -117,18 +125,31 @@ def test_a_damaged_node_may_lead(names: tuple[str | None, ...], is_agreed: bool)
     views = leaders(*names).views
     polls = [ViewsPolled(at_s, at_s, views, has_leader=True) for at_s in (6, 12)]
     assert verdicts(DAMAGE, *polls) == ([] if is_agreed else [Verdict.OUTAGE])
+    assert recovers(DAMAGE, *polls) == is_agreed
 
-    began = RecoveryBegan(3, "keys", 0, lacks=("workload", "members"))
-    timeline = in_order(*(Started(0, node) for node in NODES), DAMAGE, began, *polls, RecoveryFinished(20, 3))
-    assert (recovery_checks_pass(Evidence((), {}, timeline))[0].verdict is Verdict.VALID) == is_agreed
+
+@pytest.mark.parametrize(("last", "is_kept"), [("n3", True), ("n2", False)])
+def test_damaged_nodes_must_keep_one_leader(last: str, is_kept: bool) -> None:
+    polls = [
+        ViewsPolled(at_s, at_s, tuple(View(node, None, node if node == leader else None) for node in NODES), True)
+        for at_s, leader in [(6, "n3"), (12, last)]
+    ]
+    assert recovers(DAMAGE, FileDamaged(1, "n2", "log", 0, 1), *polls) == is_kept
+
+
+@pytest.mark.parametrize(("members", "expected"), [(NODES, []), (("n2", "n3"), [Verdict.OUTAGE])])
+def test_the_list_of_a_damaged_leader_counts(members: tuple[str, ...], expected: list[Verdict]) -> None:
+    views = (*leaders(None, None).views, View("n3", members, "n3"))
+    assert verdicts(DAMAGE, ViewsPolled(6, 6, views, has_leader=True)) == expected
 
 
 def test_a_node_outside_the_cluster_cannot_be_its_leader() -> None:
     assert summary(disagreements(leaders(None, None, "n3"), ["n1", "n2"], ["n3"])) == "no node names a leader"
 
 
-def test_the_view_of_a_damaged_node_does_not_make_up_for_a_silent_member() -> None:
-    views = (View("n1", None, None), View("n3", None, None))
+@pytest.mark.parametrize("silent", ["n2", "n3"])
+def test_a_silent_node_may_be_the_leader_even_if_it_is_damaged(silent: str) -> None:
+    views = tuple(View(node, None, None) for node in NODES if node != silent)
     assert Verdict.OUTAGE not in verdicts(DAMAGE, ViewsPolled(6, 6, views, has_leader=True))
 
 
