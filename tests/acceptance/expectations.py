@@ -12,6 +12,7 @@ from tests.acceptance.symptoms import (
     OTHER_SUCCESSOR,
     REFUSED_LOGINS,
     RESTARTED_AS_PRIMARY,
+    REUSED_INCARNATION,
     STUCK_FOLLOWER,
     UNAPPLIED_WRITE,
     Symptom,
@@ -73,8 +74,10 @@ EXPECTATIONS = {
     "galera": Expectation(
         full_disk=VALID + INVALID,
         summary="after a full disk, a node needs a restart, and "
-        "[may serve a stale read](../../findings/galera_stale_read/README.md)",
+        "[may serve a stale read](../../findings/galera_stale_read/README.md)"
+        "; with an older disk, it may exit instead of joining",
         known_bug=UNAPPLIED_WRITE,
+        known_failures={"data_faults": REUSED_INCARNATION},
     ),
     "kafka": Expectation(
         summary="passes; [after a clock has stepped back](../../findings/kafka_clock/README.md), it may not fail over",

@@ -47,6 +47,8 @@ UNAPPLIED_WRITE = Symptom(Verdict.INVALID, "stale read", "HA_ERR_RECORD_FILE_FUL
 RESTARTED_AS_PRIMARY = Symptom(Verdict.INVALID, "lost write|stale read", r"\+switch-master")
 OTHER_SUCCESSOR = Symptom(Verdict.FAILED, ".* leadership goes to", "stepping down from active operation")
 ENDLESS_HANDOVER = Symptom(Verdict.CRASH, ".* hung at a graceful stop")
+REUSED_INCARNATION = crash("failed to form singleton view")
+"""Galera counts its starts in gvwstate.dat, so an older disk gives a node the identity of its previous process."""
 LATE_REJOIN = outage(r".*with no fault active, the views differed.* do not list n\d")
 FROZEN_TIMERS = outage(r".*: n\d did not complete a majority", "preVote=true.* is rejected")
 

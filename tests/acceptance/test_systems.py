@@ -1,5 +1,6 @@
 """Each shipped system gets its expected result under faults and in everyday use, and keeps the claims of its config."""
 
+import re
 from collections.abc import Callable
 from pathlib import Path
 
@@ -22,6 +23,8 @@ from tests.runs import marker_of, run_test
 REACTION_S = 3
 """How long a node has to react to a disk error, before the recovery phase repairs its disk."""
 FAILOVER_S = 8
+WAIT_ENDED_BY_CRASH = r"n\d exited with status \d+ while waiting until"
+"""The failure of a scenario that only repeats its run's CRASH."""
 
 
 @pytest.mark.cluster(needs=["power_loss"])
@@ -118,7 +121,8 @@ def assert_valid_or_known(run: Run, known: Symptom | None, *, is_claimed: bool) 
         assert known.is_in(run), explain(run.stored)
     else:
         assert run.verdict is (Verdict.VALID if is_claimed else Verdict.SKIPPED), explain(run.stored)
-    hidden = {result.verdict for result in run.results} - {run.verdict, Verdict.VALID, Verdict.SKIPPED}
+    results = [result for result in run.results if not re.search(WAIT_ENDED_BY_CRASH, result.reason)]
+    hidden = {result.verdict for result in results} - {run.verdict, Verdict.VALID, Verdict.SKIPPED}
     assert not hidden, explain(run.stored)
 
 
