@@ -155,6 +155,14 @@ def preloaded_forkserver() -> None:
     forkserver.preload()
 
 
+@pytest.fixture(scope="session", autouse=True)
+def own_temporary_root(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """Keep a pytest that a test starts from deleting the folders of earlier sessions. That can take minutes."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("PYTEST_DEBUG_TEMPROOT", str(tmp_path_factory.getbasetemp()))
+        yield
+
+
 @pytest.fixture(autouse=True)
 def own_registry(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     """Hide the clusters of other workers from commands. The integration tests stay within the user's reach."""
