@@ -1,11 +1,12 @@
 """Readers and writers for the histories of Jepsen and Porcupine. No I/O: lines in, lines out.
 
-`read` recognizes four formats by their first line:
+`read` recognizes four formats:
 
 * Jepsen's EDN or JSON: maps with `:type` and `:f`, and optionally `:value`, `:process`, `:key`, `:index`, `:time`
   (nanoseconds) and `:modify-index` (the log index of the value written or read). They may be wrapped in one vector.
 * Jepsen's log or history.txt: `INFO  jepsen.util - 3	:invoke	:write	4`. Other lines are skipped.
-* Porcupine's key-value text: EDN with a `:key` and no `:index`, where "" means that the key has no value.
+* Porcupine's key-value text: EDN with only get, put and append of strings, each with a `:key` and no `:index`. There,
+  "" means that the key has no value, so no read returns nil.
 * The history.jsonl of a run.
 
 A call that ends in `:fail` had no effect. In an exported run, `:raft-bench/refused true` adds that its condition was
@@ -44,6 +45,7 @@ MAX_TIME_NS = 1e30
 """Beyond any clock, and far from overflowing a float."""
 WRITES = frozenset().union(*(model.operations for model in MODELS.values())) - set(READS_OF_KEYS)
 """Operations whose `:ok` event repeats the argument in `:value`. For all others, `:value` is the result."""
+PORCUPINE_FUNCTIONS = ("get", "put", "append")
 
 AMBIGUOUS = "the history is ambiguous: its values may be pairs, or the [key value] of independent keys"
 AMBIGUITY_ADVICE = (
@@ -65,11 +67,12 @@ def read(lines: Iterable[str], own_functions: bool = False) -> list[Call]:
     return calls
 
 
-def readings(source: str, own_functions: bool = False) -> list[list[Call]]:
+def readings(source: str, own_functions: bool = False, keep_empty: bool = False) -> list[list[Call]]:
     """Parse a Jepsen, Porcupine or stored history into calls, by invocation. Raises UserError if empty or malformed.
 
     Returns one list of calls or, if the history is ambiguous, one without keys and one with independent keys.
     `own_functions` is for custom models: even a write's `:ok` then holds a response, not a repeat of its argument.
+    `keep_empty` is for models that begin with "": Porcupine's "" then does not become None.
     """
     if "\r" in source:
         source = source.replace("\r\n", "\n").replace("\r", "\n")
@@ -79,7 +82,8 @@ def readings(source: str, own_functions: bool = False) -> list[list[Call]]:
     if _STORED_RUN.match(source):
         stored_lines = source.strip().encode(errors="replace").splitlines()
         return [_by_invocation(calls_of(history.parse_lines(stored_lines, REQUEST_TYPES)))]
-    paired = list(pairs(_normalized(client_events(parse(source, _DECODER), from_json))))
+    events = client_events(parse(source, _DECODER), from_json)
+    paired = list(pairs(_normalized(events if keep_empty else _from_porcupine(events))))
     return [_calls(reading, own_functions) for reading in _readings_of_keys(paired)]
 
 
@@ -90,10 +94,32 @@ def _by_invocation(calls: Iterable[Call]) -> list[Call]:
 # From lines to events
 
 
+def _from_porcupine(events: Iterable[JepsenEvent[Any]]) -> Iterable[JepsenEvent[Any]]:
+    """Return the events with None for "", if all of them are Porcupine's text. In any other history, "" is a value."""
+    remaining = iter(events)
+    seen = []
+    for event in remaining:
+        seen.append(event)
+        if not _fits_porcupine(event):
+            return itertools.chain(seen, remaining)
+    for event in seen:
+        if event.value == "":
+            event.value = None
+    return seen
+
+
+def _fits_porcupine(event: JepsenEvent[Any]) -> bool:
+    lacks_key = event.type == "invoke" and event.key is None
+    if lacks_key or event.index is not None or event.f not in PORCUPINE_FUNCTIONS:
+        return False
+    has_value = event.type == ("ok" if event.f == "get" else "invoke")
+    return not has_value or type(event.value) is str
+
+
 def _normalized(events: Iterable[JepsenEvent[Any]]) -> Iterator[JepsenEvent[Any]]:
     """Yield the events with `at` set to their `:time` in seconds, adjusted to increase strictly in file order.
 
-    Porcupine's "" for a missing value becomes None. To save memory, `time` and `index` are dropped.
+    To save memory, `time` and `index` are dropped.
     """
     functions: dict[str | None, str | None] = {}
     now_s = -1.0
@@ -115,8 +141,6 @@ def _normalized(events: Iterable[JepsenEvent[Any]]) -> Iterator[JepsenEvent[Any]
             now_s = time_s if time_s > now_s else math.nextafter(now_s, math.inf)
             if lag_ns < 0:
                 latest_ns = event.time
-        if event.key is not None and event.index is None and event.value == "":
-            event.value = None
         event.at = now_s
         event.time = event.index = None
         event.f = functions.setdefault(event.f, event.f)
@@ -302,7 +326,7 @@ def jepsen(calls: Iterable[Call]) -> Iterator[str]:
 def porcupine(calls: Iterable[Call]) -> Iterator[str]:
     """Yield the calls as lines of Porcupine's text. Raises UserError for a function other than get, put and append."""
     for _, kind, process, call in _events_in_order(calls):
-        if call.function not in ("get", "put", "append"):
+        if call.function not in PORCUPINE_FUNCTIONS:
             raise UserError(f"cannot write {call.function}: Porcupine has only get, put and append; use --to jepsen")
         if kind == "info":
             continue

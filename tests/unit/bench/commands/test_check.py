@@ -160,6 +160,7 @@ def test_a_strong_level_forbids_a_stale_snapshot(level: str, elements: str, verd
     [
         (call("read", result=0), "0", "VALID"),
         (call("read", result='"a"'), """'"a"'""", "VALID"),
+        (call("get", result='""').replace(":f", ':key "k" :f'), """'""'""", "VALID"),
         (call("read", result="[1 true]"), "[1,true]", "VALID"),
         (call("read", "[1 nil]", "[1 0]") + call("read", "[2 nil]", "[2 0]"), "0", "VALID"),
         (call("read"), "0", "INVALID"),

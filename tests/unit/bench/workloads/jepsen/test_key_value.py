@@ -152,6 +152,31 @@ def test_reads_porcupine_text() -> None:
     assert check_linearizable(calls, kv).verdict is Verdict.VALID
 
 
+@pytest.mark.parametrize(
+    ("calls", "verdict"),
+    [
+        ([("get", "nil", '""')], Verdict.VALID),
+        ([("put", '"a"', '"a"'), ("put", '""', '""'), ("get", "nil", '""')], Verdict.VALID),
+        ([("put", '"a"', '"a"'), ("get", "nil", '""')], Verdict.INVALID),
+        ([("put", '""', '""'), ("get", "nil", "nil")], Verdict.INVALID),
+        ([("get", "nil", '""'), ("get", "nil", "nil")], Verdict.INVALID),
+        ([("read", "nil", '""')], Verdict.INVALID),
+        ([("get", "nil", "nil"), ("put", '""', '""'), ("get", "nil", '""')], Verdict.VALID),
+        ([("put", '""', '""'), ("cas", '["" "a"]', '["" "a"]')], Verdict.VALID),
+    ],
+)
+def test_empty_string_is_a_missing_value_only_in_porcupine_text(
+    calls: list[tuple[str, str, str]], verdict: Verdict
+) -> None:
+    lines = [
+        f'{{:process 0 :type :{kind} :f :{function} :key "k" :value {value}}}'
+        for function, argument, result in calls
+        for kind, value in (("invoke", argument), ("ok", result))
+    ]
+    for model in (register, kv):
+        assert check_linearizable(read(lines), model).verdict is verdict
+
+
 @pytest.mark.parametrize("kind", FUNCTIONS)
 def test_round_trip_keeps_the_verdict(kind: str) -> None:
     rng = random.Random(kind)
