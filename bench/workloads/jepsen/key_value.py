@@ -5,7 +5,7 @@
 * Jepsen's EDN or JSON: maps with `:type` and `:f`, and optionally `:value`, `:process`, `:key`, `:index`, `:time`
   (nanoseconds) and `:modify-index` (the log index of the value written or read). They may be wrapped in one vector.
 * Jepsen's log or history.txt: `INFO  jepsen.util - 3	:invoke	:write	4`. Other lines are skipped.
-* Porcupine's key-value text: EDN with only get, put and append of strings, each with a `:key` and no `:index`. There,
+* Porcupine's key-value text: EDN with only get, put and append, each with a `:key` and no `:index`. There,
   "" means that the key has no value, so no read returns nil.
 * The history.jsonl of a run.
 
@@ -112,8 +112,9 @@ def _fits_porcupine(event: JepsenEvent[Any]) -> bool:
     lacks_key = event.type == "invoke" and event.key is None
     if lacks_key or event.index is not None or event.f not in PORCUPINE_FUNCTIONS:
         return False
-    has_value = event.type == ("ok" if event.f == "get" else "invoke")
-    return not has_value or type(event.value) is str
+    if isinstance(event.value, tuple):
+        return "" not in event.value  # An element of a list is a value.
+    return event.type != "ok" or event.f != "get" or event.value is not None
 
 
 def _normalized(events: Iterable[JepsenEvent[Any]]) -> Iterator[JepsenEvent[Any]]:

@@ -280,6 +280,11 @@ def test_porcupine_writer_accepts_only_supported_operations() -> None:
         list(porcupine([Call(0, "delete", None, None, 7, 8, "k", version=7)]))
 
 
+def test_porcupine_round_trip_keeps_a_missing_key_among_numbers() -> None:
+    calls = [Call(0, "get", None, None, 0, 1, "k"), Call(0, "put", 1, None, 2, 3, "k")]
+    assert read(porcupine(calls)) == calls
+
+
 def test_client_becomes_a_new_process_after_info() -> None:
     calls = [Call("a", "put", 1, None, 1, 2, "k", known=False), Call("a", "put", 2, None, 3, 4, "k")]
     assert [call.client for call in parse("\n".join(jepsen(calls)))] == [0, 1]
