@@ -83,8 +83,10 @@ def readings(source: str, own_functions: bool = False, keep_empty: bool = False)
         stored_lines = source.strip().encode(errors="replace").splitlines()
         return [_by_invocation(calls_of(history.parse_lines(stored_lines, REQUEST_TYPES)))]
     events = client_events(parse(source, _DECODER), from_json)
-    paired = list(pairs(_normalized(events if keep_empty else _from_porcupine(events))))
-    return [_calls(reading, own_functions) for reading in _readings_of_keys(paired)]
+    events, is_porcupine = (events, False) if keep_empty else _from_porcupine(events)
+    paired = list(pairs(_normalized(events)))
+    found = [_calls(reading, own_functions) for reading in _readings_of_keys(paired)]
+    return list(map(_without_empty_appends, found)) if is_porcupine else found
 
 
 def _by_invocation(calls: Iterable[Call]) -> list[Call]:
@@ -94,18 +96,17 @@ def _by_invocation(calls: Iterable[Call]) -> list[Call]:
 # From lines to events
 
 
-def _from_porcupine(events: Iterable[JepsenEvent[Any]]) -> Iterable[JepsenEvent[Any]]:
-    """Return the events with None for "", if all of them are Porcupine's text. In any other history, "" is a value."""
-    remaining = iter(events)
+def _from_porcupine(events: Iterator[JepsenEvent[Any]]) -> tuple[Iterator[JepsenEvent[Any]], bool]:
+    """Return the events, and whether all are Porcupine's text. If so, "" becomes None, unless it is being appended."""
     seen = []
-    for event in remaining:
+    for event in events:
         seen.append(event)
         if not _fits_porcupine(event):
-            return itertools.chain(seen, remaining)
+            return itertools.chain(seen, events), False
     for event in seen:
-        if event.value == "":
+        if event.value == "" and (event.type, event.f) != ("invoke", "append"):
             event.value = None
-    return seen
+    return iter(seen), True
 
 
 def _fits_porcupine(event: JepsenEvent[Any]) -> bool:
@@ -238,6 +239,17 @@ def _parts(value: Any) -> Mapping[Any, Any]:
 
 
 # From events to calls
+
+
+def _without_empty_appends(calls: list[Call]) -> list[Call]:
+    """Return the calls of Porcupine's text without the appends of "", unless they append to lists.
+
+    Such an append is legal in every state and changes none, so the verdict is the same without it. In the model kv it
+    would create a missing key, which Porcupine's reads cannot show.
+    """
+    if any(isinstance(call.response, tuple) for call in calls):
+        return calls
+    return [call for call in calls if call.function != "append" or call.value != ""]
 
 
 def _calls(paired: Pairs, is_own: bool) -> list[Call]:

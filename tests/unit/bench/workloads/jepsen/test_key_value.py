@@ -168,13 +168,37 @@ def test_reads_porcupine_text() -> None:
 def test_empty_string_is_a_missing_value_only_in_porcupine_text(
     calls: list[tuple[str, str, str]], verdict: Verdict
 ) -> None:
-    lines = [
+    for model in (register, kv):
+        assert check_linearizable(read(on_one_key(calls)), model).verdict is verdict
+
+
+@pytest.mark.parametrize("ending", ['ok :value ""', "ok", "info :value :timeout"])
+@pytest.mark.parametrize(
+    ("model", "before", "result", "verdict"),
+    [
+        ("kv", [], '""', Verdict.VALID),
+        ("kv", [], '"a"', Verdict.INVALID),
+        ("kv", [("append", '"a"', '"a"')], '"a"', Verdict.VALID),
+        ("kv", [("append", '"a"', '"a"')], '""', Verdict.INVALID),
+        ("append", [], '[""]', Verdict.VALID),
+        ("append", [], "[nil]", Verdict.INVALID),
+    ],
+)
+def test_append_of_an_empty_string_changes_a_list_but_not_porcupines_text(
+    model: str, before: list[tuple[str, str, str]], ending: str, result: str, verdict: Verdict
+) -> None:
+    append = [f'{{:process 1 :f :append :key "k" :type :{rest}}}' for rest in ('invoke :value ""', ending)]
+    lines = [*on_one_key(before), *append, *on_one_key([("get", "nil", result)])]
+    assert check_linearizable(read(lines), MODELS[model]).verdict is verdict
+
+
+def on_one_key(calls: list[tuple[str, str, str]]) -> list[str]:
+    """Return the lines of sequential calls, each given as its function, argument and result."""
+    return [
         f'{{:process 0 :type :{kind} :f :{function} :key "k" :value {value}}}'
         for function, argument, result in calls
         for kind, value in (("invoke", argument), ("ok", result))
     ]
-    for model in (register, kv):
-        assert check_linearizable(read(lines), model).verdict is verdict
 
 
 @pytest.mark.parametrize("kind", FUNCTIONS)
