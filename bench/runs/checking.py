@@ -3,7 +3,6 @@
 `bench.verdicts` selects the checks and revises their results. This module adds time limits, caches and the run's files.
 """
 
-import itertools
 import math
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
@@ -113,13 +112,19 @@ def violations_among(results: Iterable[CheckResult]) -> list[CheckResult]:
 def _is_suspicious_since(checks: Iterable[AnyCheck], evidence: Evidence, since_s: float) -> bool:
     """Return whether a check fails on the recent history. This is a cheap filter, which a full check must confirm.
 
-    Workload checks get all operations on the objects used since `since_s`. The others get only recent operations.
+    Workload checks get all operations on the objects used since `since_s`. The others get only recent operations,
+    and all of them if that fails. An old request may explain the failure, as a removal explains its node's exit. That
+    exit would otherwise cause a full check each time, for the rest of the run.
     """
     deadline_s = recovery_deadline_s(evidence.settings)
     recent = replace(evidence, history=tuple(op for op in evidence.history if op.completed_s >= since_s - deadline_s))
     in_use = replace(evidence, history=_on_objects_in_use(evidence.history, since_s))
-    results = (run_unguarded(check, in_use if checker_of(check).reads is Reads.VALUES else recent) for check in checks)
-    return any(result.verdict.is_violation for result in itertools.chain.from_iterable(results))
+
+    def fails(check: AnyCheck) -> bool:
+        inputs = (in_use,) if checker_of(check).reads is Reads.VALUES else (recent, evidence)
+        return all(violations_among(run_unguarded(check, each)) for each in inputs)
+
+    return any(map(fails, checks))
 
 
 def _on_objects_in_use(history: Sequence[Operation], since_s: float) -> tuple[Operation, ...]:
