@@ -192,6 +192,11 @@ def test_append_of_an_empty_string_changes_a_list_but_not_porcupines_text(
     assert check_linearizable(read(lines), MODELS[model]).verdict is verdict
 
 
+def test_a_list_must_not_lose_an_appended_empty_string() -> None:
+    calls = read(on_one_key([("append", '""', '""'), ("get", "nil", "[]")]))
+    assert check_linearizable(calls, MODELS["append"]).verdict is Verdict.INVALID
+
+
 def on_one_key(calls: list[tuple[str, str, str]]) -> list[str]:
     """Return the lines of sequential calls, each given as its function, argument and result."""
     return [
