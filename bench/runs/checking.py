@@ -112,19 +112,16 @@ def violations_among(results: Iterable[CheckResult]) -> list[CheckResult]:
 def _is_suspicious_since(checks: Iterable[AnyCheck], evidence: Evidence, since_s: float) -> bool:
     """Return whether a check fails on the recent history. This is a cheap filter, which a full check must confirm.
 
-    Workload checks get all operations on the objects used since `since_s`. The others get only recent operations,
-    and all of them if that fails. An old request may explain the failure, as a removal explains its node's exit. That
-    exit would otherwise cause a full check each time, for the rest of the run.
+    Workload checks get all operations on the objects used since `since_s`. The others get the recent operations, and
+    every admin request. Without an old removal, its node would count as a member again: its exit would cause a full
+    check each time, and an outage of the remaining majority would cause none.
     """
-    deadline_s = recovery_deadline_s(evidence.settings)
-    recent = replace(evidence, history=tuple(op for op in evidence.history if op.completed_s >= since_s - deadline_s))
+    recent_s = since_s - recovery_deadline_s(evidence.settings)
+    kept = (op for op in evidence.history if op.completed_s >= recent_s or op.request.access is Access.ADMIN)
+    recent = replace(evidence, history=tuple(kept))
     in_use = replace(evidence, history=_on_objects_in_use(evidence.history, since_s))
-
-    def fails(check: AnyCheck) -> bool:
-        inputs = (in_use,) if checker_of(check).reads is Reads.VALUES else (recent, evidence)
-        return all(violations_among(run_unguarded(check, each)) for each in inputs)
-
-    return any(map(fails, checks))
+    results = (run_unguarded(check, in_use if checker_of(check).reads is Reads.VALUES else recent) for check in checks)
+    return any(map(violations_among, results))
 
 
 def _on_objects_in_use(history: Sequence[Operation], since_s: float) -> tuple[Operation, ...]:
