@@ -103,10 +103,9 @@ def check_command(
 
 
 def _check_history(file: str, model: Model, seconds: float) -> Verdict:
-    own_functions = not model.operations
     # A history and its search are millions of objects without reference cycles. A user's model may have some.
-    with console().status("checking"), contextlib.nullcontext() if own_functions else _without_gc():
-        readings = _parse_file(file, lambda text: history_formats.readings(text, own_functions, model.initial == ""))
+    with console().status("checking"), _without_gc() if model.operations else contextlib.nullcontext():
+        readings = _parse_file(file, lambda text: history_formats.readings(text, model))
         verdict, reason, details = check_readings(readings, model, seconds)
         del readings  # Otherwise the first collection visits every call.
     return _print_result(verdict, reason, details)

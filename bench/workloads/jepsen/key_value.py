@@ -5,8 +5,8 @@
 * Jepsen's EDN or JSON: maps with `:type` and `:f`, and optionally `:value`, `:process`, `:key`, `:index`, `:time`
   (nanoseconds) and `:modify-index` (the log index of the value written or read). They may be wrapped in one vector.
 * Jepsen's log or history.txt: `INFO  jepsen.util - 3	:invoke	:write	4`. Other lines are skipped.
-* Porcupine's key-value text: EDN with only get, put and append, each with a `:key` and no `:index`. There,
-  "" means that the key has no value, so no read returns nil.
+* Porcupine's key-value text: EDN with only get, put and append, each with a `:key` and no `:index` or
+  `:modify-index`. There, "" means that the key has no value, so no read returns nil.
 * The history.jsonl of a run.
 
 A call that ends in `:fail` had no effect. In an exported run, `:raft-bench/refused true` adds that its condition was
@@ -31,10 +31,10 @@ from typing import Any, TypeGuard
 import msgspec
 
 from bench.checkers.edn import Boolean, Map, Symbol, from_json, text
-from bench.checkers.linearizability.models import READS, Call
+from bench.checkers.linearizability.models import READS, Call, Model
 from bench.core import history
 from bench.workloads.jepsen.events import REFUSED_KEY, JepsenEvent, client_events, contrast, pairs, parse
-from bench.workloads.key_value.linearizability import MODELS, calls_of
+from bench.workloads.key_value.linearizability import MODELS, calls_of, kv
 from bench.workloads.key_value.model import BATCHES, READS_OF_KEYS
 from bench.workloads.key_value.requests import REQUEST_TYPES, Item
 from faults.errors import UserError, error_at_line
@@ -59,20 +59,21 @@ _SIMPLE_TYPES = frozenset((int, str, bool, type(None)))
 _STORED_RUN = re.compile(r'\s*\{.*"event": ?"(invoked|completed)"')
 
 
-def read(lines: Iterable[str], own_functions: bool = False) -> list[Call]:
+def read(lines: Iterable[str], model: Model = kv) -> list[Call]:
     """Return the only one of a history's `readings`. Raises UserError if it is empty, malformed or ambiguous."""
-    calls, *others = readings("\n".join(line.rstrip("\r\n") for line in lines), own_functions)
+    calls, *others = readings("\n".join(line.rstrip("\r\n") for line in lines), model)
     if others:
         raise UserError(f"{AMBIGUOUS}; {AMBIGUITY_ADVICE}")
     return calls
 
 
-def readings(source: str, own_functions: bool = False, keep_empty: bool = False) -> list[list[Call]]:
+def readings(source: str, model: Model = kv) -> list[list[Call]]:
     """Parse a Jepsen, Porcupine or stored history into calls, by invocation. Raises UserError if empty or malformed.
 
     Returns one list of calls or, if the history is ambiguous, one without keys and one with independent keys.
-    `own_functions` is for custom models: even a write's `:ok` then holds a response, not a repeat of its argument.
-    `keep_empty` is for models that begin with "": Porcupine's "" then does not become None.
+
+    The calls are for `model`. If it lists no operations, even a write's `:ok` holds a response, not a repeat of its
+    argument. If it begins with "", Porcupine's "" does not become None.
     """
     if "\r" in source:
         source = source.replace("\r\n", "\n").replace("\r", "\n")
@@ -83,10 +84,10 @@ def readings(source: str, own_functions: bool = False, keep_empty: bool = False)
         stored_lines = source.strip().encode(errors="replace").splitlines()
         return [_by_invocation(calls_of(history.parse_lines(stored_lines, REQUEST_TYPES)))]
     events = client_events(parse(source, _DECODER), from_json)
-    events, is_porcupine = (events, False) if keep_empty else _from_porcupine(events)
+    events, is_porcupine = (events, False) if model.initial == "" else _from_porcupine(events)
     paired = list(pairs(_normalized(events)))
-    found = [_calls(reading, own_functions) for reading in _readings_of_keys(paired)]
-    return list(map(_without_empty_appends, found)) if is_porcupine else found
+    found = [_calls(reading, is_own=not model.operations) for reading in _readings_of_keys(paired)]
+    return list(map(_without_empty_appends, found)) if is_porcupine and model is kv else found
 
 
 def _by_invocation(calls: Iterable[Call]) -> list[Call]:
@@ -111,7 +112,8 @@ def _from_porcupine(events: Iterator[JepsenEvent[Any]]) -> tuple[Iterator[Jepsen
 
 def _fits_porcupine(event: JepsenEvent[Any]) -> bool:
     lacks_key = event.type == "invoke" and event.key is None
-    if lacks_key or event.index is not None or event.f not in PORCUPINE_FUNCTIONS:
+    has_index = event.index is not None or event.version is not None
+    if lacks_key or has_index or event.f not in PORCUPINE_FUNCTIONS:
         return False
     if isinstance(event.value, tuple):
         return "" not in event.value  # An element of a list is a value.
@@ -244,8 +246,8 @@ def _parts(value: Any) -> Mapping[Any, Any]:
 def _without_empty_appends(calls: list[Call]) -> list[Call]:
     """Return the calls of Porcupine's text without the appends of "", unless they append to lists.
 
-    Such an append is legal in every state and changes none, so the verdict is the same without it. In the model kv it
-    would create a missing key, which Porcupine's reads cannot show.
+    In Porcupine's model, such an append is legal in every state and changes none. In the model kv it would create a
+    missing key, which Porcupine's reads cannot show. Lists get here when a history is only converted, without a model.
     """
     if any(isinstance(call.response, tuple) for call in calls):
         return calls

@@ -189,12 +189,40 @@ def test_append_of_an_empty_string_changes_a_list_but_not_porcupines_text(
 ) -> None:
     append = [f'{{:process 1 :f :append :key "k" :type :{rest}}}' for rest in ('invoke :value ""', ending)]
     lines = [*on_one_key(before), *append, *on_one_key([("get", "nil", result)])]
-    assert check_linearizable(read(lines), MODELS[model]).verdict is verdict
+    assert check_linearizable(read(lines, MODELS[model]), MODELS[model]).verdict is verdict
 
 
-def test_a_list_must_not_lose_an_appended_empty_string() -> None:
-    calls = read(on_one_key([("append", '""', '""'), ("get", "nil", "[]")]))
+@pytest.mark.parametrize("empty", ["[]", '""'])
+def test_a_list_must_not_lose_an_appended_empty_string(empty: str) -> None:
+    calls = read(on_one_key([("append", '""', '""'), ("get", "nil", empty)]), MODELS["append"])
     assert check_linearizable(calls, MODELS["append"]).verdict is Verdict.INVALID
+
+
+def test_a_converted_list_keeps_an_appended_empty_string() -> None:
+    calls = read(on_one_key([("append", '""', '""'), ("get", "nil", "[]")]))
+    assert [call.function for call in calls] == ["append", "get"]
+
+
+@pytest.mark.parametrize(("count", "verdict"), [("0", Verdict.INVALID), ("1", Verdict.VALID)])
+def test_your_own_model_gets_an_append_of_an_empty_string(count: str, verdict: Verdict) -> None:
+    def count_appends(state: int, call: Call) -> object:
+        if call.function == "append":
+            return state + 1
+        return state if call.response == state else ILLEGAL
+
+    model = Model("appends", 0, count_appends)
+    calls = read(on_one_key([("append", '""', '""'), ("get", "nil", count)]), model)
+    assert check_linearizable(calls, model).verdict is verdict
+
+
+@pytest.mark.parametrize(("index", "verdict"), [(1, Verdict.INVALID), (2, Verdict.VALID)])
+def test_an_append_of_an_empty_string_changes_the_index_of_its_key(index: int, verdict: Verdict) -> None:
+    calls = [
+        ("put", '"a"', '"a" :modify-index 1'),
+        ("append", '""', '"" :modify-index 2'),
+        ("get", "nil", f'"a" :modify-index {index}'),
+    ]
+    assert check_linearizable(read(on_one_key(calls)), kv).verdict is verdict
 
 
 def on_one_key(calls: list[tuple[str, str, str]]) -> list[str]:
