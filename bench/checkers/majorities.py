@@ -7,12 +7,15 @@ An interval starts only after the delays from earlier faults, and TCP's backoff 
 The members are the nodes that the bench has configured, and only a request removes one. During such a change, any
 node's configuration may be the committed one, so the healthy nodes must be a majority of each. An interval lasts while
 a subset of its nodes remains such a majority. A membership change starts a new interval.
+
+A removed node may exit, or lose contact, before it receives the configuration without itself. Its own configuration
+therefore stops counting once its removal has succeeded, and another node has reported the newer one.
 """
 
 import itertools
 import math
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from bench.core.analysis.backoff import backoff_periods
@@ -53,6 +56,14 @@ class Members(NamedTuple):
     others: Nodes
 
 
+class Absence(NamedTuple):
+    """The start or end of a period in which a node is removed, so that its own configuration does not count."""
+
+    at_s: float
+    node: str
+    begins: bool
+
+
 class HealthChange(NamedTuple):
     """The start or end of a period in which a node or link is not healthy."""
 
@@ -61,6 +72,9 @@ class HealthChange(NamedTuple):
     begins: bool
     delay_s: float = 0.0
     """The delay that the fault adds to messages."""
+
+
+Event = HealthChange | Members | Absence
 
 
 def majorities(evidence: Evidence) -> Iterator[Majority]:
@@ -72,7 +86,8 @@ def _all_majorities(evidence: Evidence) -> list[Majority]:
     found = []
     cluster = _ClusterState(evidence)
     current: Majority | None = None
-    events: list[HealthChange | Members] = [*_health_changes(evidence), *_configurations(evidence)]
+    configurations = _configurations(evidence)
+    events: list[Event] = [*_health_changes(evidence), *configurations, *_absences(evidence, configurations)]
     events.sort(key=lambda event: event.at_s)
     for at_s, group in itertools.groupby(events, key=lambda event: event.at_s):
         if at_s > evidence.end_s:
@@ -185,6 +200,16 @@ def _polled_configurations(evidence: Evidence, initial_voters: Nodes) -> Iterato
         yield last[status.node]
 
 
+def _absences(evidence: Evidence, configurations: Sequence[Members]) -> Iterator[Absence]:
+    membership = Membership.of(evidence)
+    for node in membership:
+        for since_s, until_s in membership.absences(node):
+            without_node = (each for each in configurations if each.node != node and node not in each.voters)
+            if reported_s := [each.at_s for each in without_node if since_s <= each.at_s < until_s]:
+                yield Absence(min(reported_s), node, begins=True)
+                yield Absence(until_s, node, begins=False)
+
+
 def _startups(evidence: Evidence) -> Iterator[Period]:
     """Yield the time before each node's first start, and from each start until it is ready. A JVM can take 10 s.
 
@@ -243,9 +268,13 @@ class _ClusterState:
         self._settled_s: dict[Target, float] = {}
         """The time of healing plus `_delay_s`, by node or link."""
         self._members: dict[str, Members] = {}
+        self._absent: set[str] = set()
 
-    def apply(self, event: HealthChange | Members) -> bool:
-        """Apply an event, and return whether it changes the membership."""
+    def apply(self, event: Event) -> bool:
+        """Apply an event, and return whether it changes a node's configuration."""
+        if isinstance(event, Absence):
+            self._absent = self._absent | {event.node} if event.begins else self._absent - {event.node}
+            return False
         if isinstance(event, Members):
             previous = self._members.get(event.node)
             self._members[event.node] = event
@@ -263,7 +292,7 @@ class _ClusterState:
         It needs a majority of each voter set or configured node role or, if sharded, all nodes but one.
         """
         faulty = {target for target, faults in self._faults.items() if faults}
-        voter_sets = {members.voters for members in self._members.values()}
+        voter_sets = {members.voters for node, members in self._members.items() if node not in self._absent}
         if not voter_sets:
             return Nodes()
         healthy = names - faulty

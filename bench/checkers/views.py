@@ -56,11 +56,16 @@ def _final_disagreement(evidence: Evidence) -> list[CheckResult]:
 
 
 def fault_free_periods(evidence: Evidence, since_s: float, also_busy: Iterable[Interval]) -> Iterator[Interval]:
-    """Yield the intervals without faults, restarts or `also_busy` that are longer than the recovery deadline."""
+    """Yield the intervals without faults, restarts or `also_busy` that are longer than the recovery deadline.
+
+    A removed node may stay down, which is not a fault.
+    """
     faults = with_permanent_strands(cluster_fault_periods(evidence))
     periods = (*faults, *backoff_periods(evidence.timeline))
     busy = [(period.since_s, period.until_s + period.lingers_s) for period in periods]
-    busy += [(period.since_s, period.until_s + evidence.restart_s) for period in down_periods(evidence)]
+    for down in down_periods(evidence):
+        absences = Membership.of(evidence).absences(str(down.target))
+        busy += gaps_between(absences, down.since_s, down.until_s + evidence.restart_s)
     # While the bench froze, the nodes were frozen too, or were waiting for its syscall interceptor.
     busy += [(freeze.since_s, freeze.at_s) for freeze in evidence.records(BenchFroze)]
     for began_s, ended_s in gaps_between([*busy, *also_busy], since_s, evidence.end_s):

@@ -6,7 +6,7 @@ that the system evicts by itself still counts as a member.
 
 import math
 from collections import Counter
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from enum import StrEnum
 
 from msgspec.structs import replace
@@ -139,6 +139,15 @@ class Membership(dict[str, MemberState]):
         joined_s = max((join.invoked_s for join in joins), default=-math.inf)
         leaves = [leave for leave in self._sent(node, Leave) if leave.outcome is not Outcome.FAILED]
         return any(leave.invoked_s <= at_s and leave.completed_s > joined_s for leave in leaves)
+
+    def absences(self, node: str) -> Iterator[tuple[float, float]]:
+        """Yield the time from each successful request to remove the node until the next to add it, or infinity."""
+        joins = self._sent(node, Join)
+        for leave in self._sent(node, Leave):
+            later_s = (join.invoked_s for join in joins if join.completed_s >= leave.invoked_s)
+            until_s = min(later_s, default=math.inf)
+            if leave.ok and leave.completed_s < until_s:
+                yield leave.invoked_s, until_s
 
     def was_removed(self, node: str, at_s: float) -> bool:
         """Return whether the evidence of the whole run confirms that the node was not a member at this time."""

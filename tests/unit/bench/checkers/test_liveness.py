@@ -19,7 +19,7 @@ from bench.core.case import Case, Settings
 from bench.core.errors import ViolationError
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.expected import Expected
-from bench.core.operations import Leave, Operation, Outcome, Request, Response, WriteAttempt
+from bench.core.operations import Join, Leave, Operation, Outcome, Request, Response, WriteAttempt
 from bench.core.schedule import Schedule
 from bench.core.timeline import (
     ApplicationStarted,
@@ -710,6 +710,27 @@ def test_only_a_request_changes_the_members_of_which_a_majority_must_serve(
     leaves = [operation(0.2, Leave("n3"), OK)] if is_requested else []
     without_n3 = Status(1, "n1", 1, "Leader", 1, voters=("n1", "n2"))
     assert check_history(leaves + requests(), without_n3, Killed(1.5, "n2")).verdict is verdict
+
+
+@pytest.mark.parametrize(
+    ("changes", "reported_s", "verdict"),
+    [
+        pytest.param([operation(0.5, Leave("n4"), OK)], 0.8, Verdict.OUTAGE, id="removed"),
+        pytest.param([operation(0.5, Leave("n4"), LOST)], 0.8, Verdict.SKIPPED, id="perhaps removed"),
+        pytest.param(
+            [operation(0.5, Leave("n4"), OK), operation(1.2, Join("n4"), LOST)], 0.8, Verdict.SKIPPED, id="perhaps back"
+        ),
+        pytest.param([operation(0.5, Leave("n4"), OK)], 0.1, Verdict.SKIPPED, id="the others' configuration is older"),
+    ],
+)
+def test_the_configuration_of_a_removed_node_counts_only_while_it_may_be_the_newest(
+    changes: list[Operation], reported_s: float, verdict: Verdict
+) -> None:
+    traces = {node: (*trace, membership(reported_s)) for node, trace in up().items()}
+    traces["n1"] += leads(1.0, None)
+    traces["n4"] = event_at(0.0, "start"), membership(0.2, (*THREE, "n4"))
+    stops = Killed(1.1, "n4"), Killed(1.5, "n3")
+    assert check(*changes, *requests(), timeline=stops, traces=traces).verdict is verdict
 
 
 def test_no_response_is_due_while_a_clock_is_wrong() -> None:

@@ -6,9 +6,11 @@ from bench.checkers.views import views_converge
 from bench.core.analysis.membership import Membership
 from bench.core.analysis.views import disagreement_starts, disagreements, summary
 from bench.core.evidence import Evidence
+from bench.core.operations import Join, Leave, Operation, Outcome, Response
 from bench.core.status import NodeStatus, view_of
 from bench.core.timeline import (
     FileDamaged,
+    Killed,
     Ready,
     Record,
     RecoveryBegan,
@@ -76,9 +78,9 @@ def test_the_lists_must_agree_on_a_removed_node(keeping: set[str], removed: list
     assert summary(disagreements(ViewsPolled(0, 0, views), NODES, removed)) == sentence
 
 
-def verdicts(*records: Record, has_workload: bool = False) -> list[Verdict]:
+def verdicts(*records: Record, has_workload: bool = False, history: tuple[Operation, ...] = ()) -> list[Verdict]:
     start = [*(Started(0, node) for node in NODES), Ready(0, 0, has_workload)]
-    evidence = Evidence((), {}, in_order(*start, ViewsPolled(5, 5, SPLIT), *records, ScenarioEnded(60)))
+    evidence = Evidence(history, {}, in_order(*start, ViewsPolled(5, 5, SPLIT), *records, ScenarioEnded(60)))
     return [result.verdict for result in views_converge(evidence)]
 
 
@@ -94,6 +96,19 @@ def test_the_deadline_begins_after_the_fault_and_the_silence_of_tcp() -> None:
 
 def test_views_may_differ_during_a_fault() -> None:
     assert verdicts(*active(Cut(sources=("n3",)), 1)) == []
+
+
+REMOVAL = Operation(0, "n1", Leave("n4"), Response(Outcome.OK), 2, 3)
+REFUSED_JOIN = Operation(0, "n1", Join("n4"), Response(Outcome.FAILED), 4, 5)
+
+
+@pytest.mark.parametrize(
+    ("history", "expected"), [((), []), ((REMOVAL,), [Verdict.OUTAGE]), ((REMOVAL, REFUSED_JOIN), [])]
+)
+def test_a_node_that_stays_down_is_a_fault_unless_it_is_removed(
+    history: tuple[Operation, ...], expected: list[Verdict]
+) -> None:
+    assert verdicts(Started(0, "n4"), Killed(1, "n4"), history=history) == expected
 
 
 def test_an_idle_store_need_not_agree() -> None:
