@@ -15,7 +15,7 @@ therefore stops counting once its removal has succeeded, and another node has re
 import itertools
 import math
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from bench.core.analysis.backoff import backoff_periods
@@ -56,8 +56,8 @@ class Members(NamedTuple):
     others: Nodes
 
 
-class Absence(NamedTuple):
-    """The start or end of a period in which a node is removed, so that its own configuration does not count."""
+class AbsenceChange(NamedTuple):
+    """The start or end of one of a node's `absences`, during which its own configuration does not count."""
 
     at_s: float
     node: str
@@ -74,7 +74,7 @@ class HealthChange(NamedTuple):
     """The delay that the fault adds to messages."""
 
 
-Event = HealthChange | Members | Absence
+Event = HealthChange | Members | AbsenceChange
 
 
 def majorities(evidence: Evidence) -> Iterator[Majority]:
@@ -86,8 +86,7 @@ def _all_majorities(evidence: Evidence) -> list[Majority]:
     found = []
     cluster = _ClusterState(evidence)
     current: Majority | None = None
-    configurations = _configurations(evidence)
-    events: list[Event] = [*_health_changes(evidence), *configurations, *_absences(evidence, configurations)]
+    events: list[Event] = [*_health_changes(evidence), *evidence.derive(_configurations), *_absence_changes(evidence)]
     events.sort(key=lambda event: event.at_s)
     for at_s, group in itertools.groupby(events, key=lambda event: event.at_s):
         if at_s > evidence.end_s:
@@ -200,14 +199,23 @@ def _polled_configurations(evidence: Evidence, initial_voters: Nodes) -> Iterato
         yield last[status.node]
 
 
-def _absences(evidence: Evidence, configurations: Sequence[Members]) -> Iterator[Absence]:
-    membership = Membership.of(evidence)
-    for node in membership:
-        for since_s, until_s in membership.absences(node):
-            without_node = (each for each in configurations if each.node != node and node not in each.voters)
-            if reported_s := [each.at_s for each in without_node if since_s <= each.at_s < until_s]:
-                yield Absence(min(reported_s), node, begins=True)
-                yield Absence(until_s, node, begins=False)
+def absences(node: str, evidence: Evidence) -> Iterator[tuple[float, float]]:
+    """Yield the intervals in which the node is removed, and another node has reported a configuration without it.
+
+    The response to the request is not enough: some systems acknowledge it and stop the node, but keep it as a voter.
+    """
+    for since_s, until_s in Membership.of(evidence).removals(node):
+        others = (members for members in evidence.derive(_configurations) if members.node != node)
+        reported_s = (members.at_s for members in others if node not in members.voters | members.others)
+        if later_s := [at_s for at_s in reported_s if since_s <= at_s < until_s]:
+            yield min(later_s), until_s
+
+
+def _absence_changes(evidence: Evidence) -> Iterator[AbsenceChange]:
+    for node in Membership.of(evidence):
+        for since_s, until_s in absences(node, evidence):
+            yield AbsenceChange(since_s, node, begins=True)
+            yield AbsenceChange(until_s, node, begins=False)
 
 
 def _startups(evidence: Evidence) -> Iterator[Period]:
@@ -272,7 +280,7 @@ class _ClusterState:
 
     def apply(self, event: Event) -> bool:
         """Apply an event, and return whether it changes a node's configuration."""
-        if isinstance(event, Absence):
+        if isinstance(event, AbsenceChange):
             self._absent = self._absent | {event.node} if event.begins else self._absent - {event.node}
             return False
         if isinstance(event, Members):

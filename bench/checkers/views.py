@@ -10,6 +10,7 @@ from dataclasses import replace
 
 from bench.checkers import liveness
 from bench.checkers.liveness import first_unwaived, healed_s, recovery_deadline_s
+from bench.checkers.majorities import absences
 from bench.checkers.service import Interval, gaps_between
 from bench.checkers.waivers import Outage
 from bench.core.analysis import views
@@ -21,6 +22,7 @@ from bench.core.operations import Access
 from bench.core.timeline import BenchFroze, Ready, RecoveryBegan, ViewsPolled
 from bench.core.verdict import CheckResult, Verdict
 from bench.core.violation import SPLIT_VIEWS
+from faults.kinds import Stop
 
 CHECK = "views_converge"
 
@@ -61,11 +63,15 @@ def fault_free_periods(evidence: Evidence, since_s: float, also_busy: Iterable[I
     A removed node may stay down, which is not a fault.
     """
     faults = with_permanent_strands(cluster_fault_periods(evidence))
-    periods = (*faults, *backoff_periods(evidence.timeline))
-    busy = [(period.since_s, period.until_s + period.lingers_s) for period in periods]
+    busy: list[Interval] = []
+    for period in (*faults, *backoff_periods(evidence.timeline)):
+        until_s = period.until_s + period.lingers_s
+        if isinstance(period.fault, Stop):
+            busy += gaps_between(absences(str(period.target), evidence), period.since_s, until_s)
+        else:
+            busy.append((period.since_s, until_s))
     for down in down_periods(evidence):
-        absences = Membership.of(evidence).absences(str(down.target))
-        busy += gaps_between(absences, down.since_s, down.until_s + evidence.restart_s)
+        busy += gaps_between(absences(str(down.target), evidence), down.since_s, down.until_s + evidence.restart_s)
     # While the bench froze, the nodes were frozen too, or were waiting for its syscall interceptor.
     busy += [(freeze.since_s, freeze.at_s) for freeze in evidence.records(BenchFroze)]
     for began_s, ended_s in gaps_between([*busy, *also_busy], since_s, evidence.end_s):

@@ -140,13 +140,14 @@ class Membership(dict[str, MemberState]):
         leaves = [leave for leave in self._sent(node, Leave) if leave.outcome is not Outcome.FAILED]
         return any(leave.invoked_s <= at_s and leave.completed_s > joined_s for leave in leaves)
 
-    def absences(self, node: str) -> Iterator[tuple[float, float]]:
-        """Yield the time from each successful request to remove the node until the next to add it, or infinity."""
+    def removals(self, node: str) -> Iterator[tuple[float, float]]:
+        """Yield the time from each request that has removed the node until the next request to add it, or infinity."""
         joins = self._sent(node, Join)
         for leave in self._sent(node, Leave):
             later_s = (join.invoked_s for join in joins if join.completed_s >= leave.invoked_s)
             until_s = min(later_s, default=math.inf)
-            if leave.ok and leave.completed_s < until_s:
+            is_confirmed = leave.ok or (leave.outcome is Outcome.UNKNOWN and self.get(node) is MemberState.REMOVED)
+            if is_confirmed and leave.completed_s < until_s:
                 yield leave.invoked_s, until_s
 
     def was_removed(self, node: str, at_s: float) -> bool:

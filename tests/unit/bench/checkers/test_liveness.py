@@ -716,7 +716,7 @@ def test_only_a_request_changes_the_members_of_which_a_majority_must_serve(
     ("changes", "reported_s", "verdict"),
     [
         pytest.param([operation(0.5, Leave("n4"), OK)], 0.8, Verdict.OUTAGE, id="removed"),
-        pytest.param([operation(0.5, Leave("n4"), LOST)], 0.8, Verdict.SKIPPED, id="perhaps removed"),
+        pytest.param([operation(0.5, Leave("n4"), REFUSED)], 0.8, Verdict.SKIPPED, id="refused"),
         pytest.param(
             [operation(0.5, Leave("n4"), OK), operation(1.2, Join("n4"), LOST)], 0.8, Verdict.SKIPPED, id="perhaps back"
         ),

@@ -17,12 +17,13 @@ from bench.core.timeline import (
     RecoveryFinished,
     ScenarioEnded,
     Started,
+    Status,
     View,
     ViewsPolled,
 )
 from bench.core.verdict import CheckResult, Verdict
 from bench.verdicts.checklist import recovery_checks_pass
-from faults.kinds import Cut, Pause
+from faults.kinds import Cut, Kill, Pause
 from tests.unit.bench.records import NODES, active, in_order, links
 
 WHOLE = tuple(View(node, NODES, None) for node in NODES)
@@ -99,16 +100,25 @@ def test_views_may_differ_during_a_fault() -> None:
 
 
 REMOVAL = Operation(0, "n1", Leave("n4"), Response(Outcome.OK), 2, 3)
+LOST_REMOVAL = Operation(0, "n1", Leave("n4"), Response(Outcome.UNKNOWN), 2, 3)
 REFUSED_JOIN = Operation(0, "n1", Join("n4"), Response(Outcome.FAILED), 4, 5)
 
 
 @pytest.mark.parametrize(
-    ("history", "expected"), [((), []), ((REMOVAL,), [Verdict.OUTAGE]), ((REMOVAL, REFUSED_JOIN), [])]
+    ("history", "voters", "expected"),
+    [
+        pytest.param((REMOVAL,), NODES, [Verdict.OUTAGE], id="removed"),
+        pytest.param((LOST_REMOVAL,), NODES, [Verdict.OUTAGE], id="removed without a response"),
+        pytest.param((), NODES, [], id="only omitted"),
+        pytest.param((REMOVAL,), (*NODES, "n4"), [], id="still a voter"),
+        pytest.param((REMOVAL, REFUSED_JOIN), NODES, [], id="asked to return"),
+    ],
 )
 def test_a_node_that_stays_down_is_a_fault_unless_it_is_removed(
-    history: tuple[Operation, ...], expected: list[Verdict]
+    history: tuple[Operation, ...], voters: tuple[str, ...], expected: list[Verdict]
 ) -> None:
-    assert verdicts(Started(0, "n4"), Killed(1, "n4"), history=history) == expected
+    kill = Started(0, "n4"), *active(Kill("n4"), 1), Killed(1, "n4")
+    assert verdicts(*kill, Status(3, "n1", 3, "Leader", 1, voters=voters), history=history) == expected
 
 
 def test_an_idle_store_need_not_agree() -> None:
