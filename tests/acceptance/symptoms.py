@@ -44,7 +44,8 @@ STUCK_FOLLOWER = outage(
 REFUSED_LOGINS = outage("no recovery after full_disk.*ACCESS_REFUSED")
 LOST_LOG_HEADER = outage(r"no recovery after failed_fsync.*: n\d did not respond", "invalid magic number 0 ")
 UNAPPLIED_WRITE = Symptom(Verdict.INVALID, "stale read", "HA_ERR_RECORD_FILE_FULL")
-RESTARTED_AS_PRIMARY = Symptom(Verdict.INVALID, "lost write|stale read", r"\+switch-master")
+RESTARTED_AS_PRIMARY = Symptom(Verdict.INVALID, "lost write|stale read", r"\+failover-state-wait-promotion")
+"""A sentinel has promoted a replica. If the next restart stops that sentinel, it never logs `+switch-master`."""
 OTHER_SUCCESSOR = Symptom(Verdict.FAILED, ".* leadership goes to", "stepping down from active operation")
 ENDLESS_HANDOVER = Symptom(Verdict.CRASH, ".* hung at a graceful stop")
 REUSED_INCARNATION = crash("failed to form singleton view")
