@@ -8,8 +8,9 @@ import click
 
 from bench import PROGRAM
 from bench.commands.common.options import cluster_command, refuse
+from bench.commands.common.run_check import showing_check
 from bench.control import registry
-from bench.control.lifecycle import stop_cluster
+from bench.control.lifecycle import stop_cluster, wait_for_check
 from bench.control.registry import name_suffix
 from bench.core.files import MIB
 from bench.report.console import console, print_lines
@@ -28,9 +29,9 @@ FULL_DISK_BYTES = MIB
 def down_command(stop_all: bool, name: str) -> None:
     """Stop the cluster, and print the result of its checks.
 
-    Returns when all of its processes have exited. The exit status is 2 if the cluster did not stop or does not exist.
-    After a violation in a cluster of `up`, it is that of `check`: 1 for INVALID, and 3 for CRASH or OUTAGE. Otherwise
-    it is 0, also if the run is too large to be checked at once.
+    Returns when its processes have exited and its run is checked. After a violation in a cluster of `up`, the exit
+    status is that of `check`: 1 for INVALID, and 3 for CRASH or OUTAGE. It is 2 if the cluster did not stop or does not
+    exist, or if a check did not finish. Otherwise it is 0.
     """
     if not stop_all:
         sys.exit(interactive.exit_status([_stop(name, name_suffix(name))]))
@@ -53,12 +54,14 @@ def down_command(stop_all: bool, name: str) -> None:
 
 
 def _stop(name: str, options: str) -> store.StoredRun:
-    with console().status("stopping and checking"):
+    with console().status("stopping"):
         run, ended = stop_cluster(name, by=f"{PROGRAM} down{options} (pid {os.getpid()})")
     click.echo(f"stopped the cluster {name}: {', '.join([*ended, 'Toxiproxy'])}")
     if run.manifest.kind is RunKind.UP:
-        run = store.read(run.folder)
-        lines = _describe_abort(run) if run.state is RunState.ABORTED else interactive_result(run)
+        with showing_check(run):
+            wait_for_check(name)
+            run = store.read(run.folder)
+            lines = _describe_abort(run) if run.state is RunState.ABORTED else interactive_result(run)
         print_lines(console(), "\n".join(lines))
     click.echo(storage_summary(run))
     return run

@@ -9,6 +9,7 @@ import signal
 import socket
 import sys
 import time
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -31,6 +32,7 @@ from bench.commands.common.options import (
     timeout_scale_option,
 )
 from bench.commands.common.prerequisites import fetch_programs
+from bench.commands.common.run_check import showing_check
 from bench.control import registry
 from bench.control.client import send_command
 from bench.control.command_log import ExternalCommands, record_last_state
@@ -39,7 +41,7 @@ from bench.control.registry import name_suffix
 from bench.core.case import format_duration
 from bench.report.console import cluster_table, console, print_last, print_lines, write_report
 from bench.report.terminal import interactive_result, storage_summary
-from bench.runs import interactive, store
+from bench.runs import interactive, runner, store
 from bench.runs.checking import NO_RECOVERY
 from bench.runs.folders import runs_folder
 from bench.runs.manifest import RunKind
@@ -52,6 +54,7 @@ from faults.errors import UserError, printable
 from faults.links import LOCALHOST, Address
 from faults.phrases import counted
 from faults.processes.managed import redirect_output
+from faults.processes.signals import interrupting
 
 if TYPE_CHECKING:
     from bench.control.commands import Commands
@@ -59,8 +62,6 @@ if TYPE_CHECKING:
 OUTPUT_CLOSED = "ended because its output was closed"
 ALL_INTERFACES = "0.0.0.0"
 REFRESH_S = 0.3
-MAX_AUTO_CHECK_BYTES = 16 * 1024 * 1024
-"""The maximum size of the evidence that is checked on exit; checking it takes a few seconds."""
 MAX_AUTO_REPORT_BYTES = 64 * 1024 * 1024
 """The largest run whose report is written on exit; writing it takes up to two seconds."""
 
@@ -139,7 +140,8 @@ def up_command(
     By default, a cluster has three nodes, and a plain server such as postgres has one.
 
     Ctrl-C and SIGTERM are the normal end of a running cluster. The run is then checked, the exit status is that of
-    `down`, and `show last --as-test` writes your commands as a test.
+    `down`, and `show last --as-test` writes your commands as a test. After a signal, a run with more than 16 MiB of
+    evidence is left for `check`, with exit status 2.
 
     KONSUL_RAFT_HEARTBEAT_TIMEOUT and the node's other timeout variables override the profile.
     KONSUL_RAFT_LOG_LEVEL sets the bundled node's log level.
@@ -173,9 +175,14 @@ def up_command(
         _detach(name, system)
         return
     fetch_s = _prepare(system)
-    with registry.reserved(name), _listen(listen) if listen else contextlib.nullcontext() as listener:
+    with (
+        contextlib.ExitStack() as marks,  # They outlast the reservation, so that the name is free when `down` returns.
+        registry.reserved(name),
+        _listen(listen) if listen else contextlib.nullcontext() as listener,
+    ):
         spec = spec_of(required, RunKind.UP, system=system, nodes=nodes, disk=disk)
-        _run(spec, runs, UpOptions(name, detached, alerts_faster if prometheus else None, listener, fetch_s))
+        options = UpOptions(name, detached, alerts_faster if prometheus else None, listener, fetch_s)
+        _run(spec, runs, options, on_stopped=lambda: marks.enter_context(registry.marked_as_checking(name)))
 
 
 def _chosen_system(system: SystemSpec | None, command: str | None) -> SystemSpec:
@@ -210,32 +217,43 @@ def _listen(address: Address) -> socket.socket:
     return listener
 
 
-def _run(spec: RunSpec, runs: Path, options: UpOptions) -> None:
+def _run(spec: RunSpec, runs: Path, options: UpOptions, on_stopped: Callable[[], object]) -> None:
     stop_requests = StopRequests()
     out = console()
     # Install the handlers only now: fetching Toxiproxy can take a minute, and Ctrl-C must abort it.
     for number in SIGNALS:
         if signal.getsignal(number) is not signal.SIG_IGN:  # As under nohup.
             signal.signal(number, stop_requests.on_signal)
-    spec = replace(spec, skipped=(NO_RECOVERY,), has_recovery_phase=False, max_checked_bytes=MAX_AUTO_CHECK_BYTES)
+    spec = replace(spec, skipped=(NO_RECOVERY,), has_recovery_phase=False)
     starting = out.status(f"starting {counted(len(spec.manifest.plan.nodes), 'node')} and Toxiproxy")
-    with starting, open_run(spec, runs) as session:
-        starting.stop()
-        cluster = session.live_cluster()
-        cluster.backend.external.record_command = ExternalCommands(cluster).record
-        reason = _serve(cluster, options, stop_requests, out)
-        print_last(reason)
-        record_last_state(cluster)
-        session.end_test()
-    _print_result(session.run.stored)
-    sys.exit(interactive.exit_status([session.run.stored]))
+    with contextlib.ExitStack() as long_check:
+        with starting, open_run(spec, runs) as session:
+            starting.stop()
+            cluster = session.live_cluster()
+            cluster.backend.external.record_command = ExternalCommands(cluster).record
+            reason = _serve(cluster, options, stop_requests, out)
+            print_last(reason)
+            record_last_state(cluster)
+            session.end_test()
+            session.end()
+            on_stopped()
+            run = cluster.backend.recording.stored
+            if stop_requests.signal_number or reason == OUTPUT_CLOSED:
+                session.skip_long_check()
+            elif run.evidence_bytes > runner.QUICK_CHECK_BYTES:
+                long_check.enter_context(interrupting())
+                long_check.enter_context(showing_check(run))
+        run = session.run.stored
+        if run.manifest.verdict:
+            interactive.store_case(run)
+        result = interactive_result(run)
+    _print_result(run, result)
+    sys.exit(interactive.exit_status([run]))
 
 
-def _print_result(run: store.StoredRun) -> None:
-    """Print the result of `up`. Save its commands as a case if it was checked, and its report if not too large."""
-    if run.manifest.verdict:
-        interactive.store_case(run)
-    print_last("\n".join(map(printable, interactive_result(run))))
+def _print_result(run: store.StoredRun, lines: list[str]) -> None:
+    """Print the `lines` of the run's result, and write its report unless the run is too large."""
+    print_last("\n".join(map(printable, lines)))
     if run.size_bytes <= MAX_AUTO_REPORT_BYTES:
         write_report(run.folder)
     else:

@@ -1,6 +1,7 @@
 """The lifecycle of a cluster that `up` starts: setup checks, the background process, and shutdown."""
 
 import contextlib
+import math
 import queue
 import signal
 import subprocess
@@ -121,7 +122,8 @@ def _wait_until_registered(child: subprocess.Popen[bytes], name: str) -> registr
 def stop_cluster(name: str, by: str) -> tuple[store.StoredRun, list[str]]:
     """Stop the cluster and wait. Return its run and the names of the nodes and applications that were stopped.
 
-    `by` names the caller. Raises UserError if the request fails, and WaitTimeoutError after `DOWN_DEADLINE_S`.
+    `by` names the caller. A large run is still being checked afterwards: see `wait_for_check`.
+    Raises UserError if the request fails, and WaitTimeoutError after `DOWN_DEADLINE_S`.
     """
     entry = registry.look_up(name)
     response = send_command(name, "down", by=by)
@@ -131,9 +133,14 @@ def stop_cluster(name: str, by: str) -> tuple[store.StoredRun, list[str]]:
         if run.manifest.kind is not RunKind.UP:
             # The process of `replay --keep` outlives its cluster.
             return run.state is not RunState.RUNNING
-        if not registry.is_taken(name):
+        if registry.is_checking(name) or not registry.is_taken(name):
             return True
         return registry.look_up(name) not in (entry, None)  # A new cluster has taken the name.
 
     wait_until(has_stopped, f"{name} has stopped (it is safe to kill -9 its process)", DOWN_DEADLINE_S)
     return run, response["nodes"]
+
+
+def wait_for_check(name: str) -> None:
+    """Wait until the process of a stopped cluster has checked its run, or has died. Each check has its own limit."""
+    wait_until(lambda: not registry.is_checking(name), f"{name} has checked its run", math.inf)

@@ -61,13 +61,27 @@ def name_suffix(name: str) -> str:
     return "" if name == DEFAULT_NAME else f" --name {name}"
 
 
-@contextlib.contextmanager
-def marked_as_starting(name: str) -> Iterator[None]:
+def marked_as_starting(name: str) -> contextlib.AbstractContextManager[None]:
     """Show other commands that this cluster is starting, until it is registered or the block ends."""
-    file = _file(name, ".starting")
+    return _marked(_file(name, ".starting"))
+
+
+@contextlib.contextmanager
+def marked_as_checking(name: str) -> Iterator[None]:
+    """Show `down` during the block that this cluster has stopped, and that its process only checks the run."""
+    file = _file(name, ".checking")
+    with _marked(file):
+        try:
+            yield
+        finally:
+            file.unlink(missing_ok=True)
+
+
+@contextlib.contextmanager
+def _marked(file: Path) -> Iterator[None]:
     file.parent.mkdir(parents=True, exist_ok=True)
     with file.open("w+b") as lock:
-        fcntl.flock(lock, fcntl.LOCK_SH)  # Both processes of `up --detach` hold it.
+        fcntl.flock(lock, fcntl.LOCK_SH)  # Both processes of `up --detach` mark their cluster as starting.
         yield
 
 
@@ -167,6 +181,11 @@ def look_up(name: str) -> RegistryEntry | None:
 def is_taken(name: str) -> bool:
     """Return whether a live process has reserved this cluster name."""
     return _would_block(_file(name, ".lock"), fcntl.LOCK_SH)
+
+
+def is_checking(name: str) -> bool:
+    """Return whether a live process is in `marked_as_checking` for this cluster."""
+    return _would_block(_file(name, ".checking"), fcntl.LOCK_EX)
 
 
 def starting() -> list[str]:

@@ -15,6 +15,8 @@ from bench.core.violation import FailureSignature, Precondition, is_covered
 from faults.arguments import convert_fields
 
 NO_BENCH_FAILURE = "no_bench_failure"
+UNDECIDED = "undecided"
+"""The `rule` of the result for a check that ran out of time, steps or memory."""
 
 
 class Verdict(StrEnum):

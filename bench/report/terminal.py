@@ -435,7 +435,7 @@ def interactive_result(run: StoredRun) -> list[str]:
     stored = run.results()
     if stored is None or not stored.all:
         return [
-            "not checked yet, because the run is large; to check it and store the result:",
+            "not checked yet, because the run is large and was interrupted; to check it and store the result:",
             f"  {PROGRAM} check {run.id}",
         ]
     evidence = run.evidence()

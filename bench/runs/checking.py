@@ -17,7 +17,7 @@ from bench.core.operations import Access, Operation
 from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded
 from bench.core.user_code.timeouts import Limit, TimeLimitError, time_limit, time_limits
 from bench.core.user_code.tracebacks import line_of, type_and_message, user_traceback
-from bench.core.verdict import CheckResult, Verdict, by_precedence
+from bench.core.verdict import UNDECIDED, CheckResult, Verdict, by_precedence
 from bench.runs.manifest import RunKind
 from bench.runs.store import CheckResults, RunState, StoredRun
 from bench.verdicts.revision import revised_results
@@ -141,7 +141,7 @@ def run_check(check: AnyCheck, evidence: Evidence, limit: Limit = lambda: time_l
         with limit():
             return run_unguarded(check, evidence)
     except TimeLimitError:
-        return [CheckResult(name, Verdict.ERROR, f"the check did not end within {LIMIT_S:g} s")]
+        return [CheckResult(name, Verdict.ERROR, f"the check did not end within {LIMIT_S:g} s", rule=UNDECIDED)]
     except KeyboardInterrupt:
         raise
     except BaseException as error:  # noqa: BLE001
@@ -194,7 +194,7 @@ def check_run(
 def _run_without_recovery(check: AnyCheck, evidence: Evidence, *, is_running: bool) -> list[CheckResult]:
     """Run a check on an interactive run. A check that cannot decide for lack of a recovery phase counts as skipped."""
     results = run_check(check, evidence)
-    if not any(result.verdict is Verdict.UNKNOWN for result in results):
+    if not any(result.verdict is Verdict.UNKNOWN and result.rule != UNDECIDED for result in results):
         return results
     if checker_of(check).reads is Reads.VALUES and checker_of(check).final is not Final.ALL:
         return [CheckResult(name_of(check), Verdict.SKIPPED, "not every acknowledged write was read back")]

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from bench.core.case import Case
 from bench.core.coverage import Coverage
 from bench.core.steps import Steps
-from bench.core.verdict import first_violation, worst
+from bench.core.verdict import UNDECIDED, Verdict, first_violation, worst
 from bench.runs import checking, store
 from bench.runs.manifest import RunKind
 from bench.runs.reproduction import stored_violation
@@ -16,14 +16,23 @@ from faults.errors import UserError
 
 
 def exit_status(runs: Iterable[StoredRun]) -> int:
-    """Return the exit status of the worst violation in these stopped runs, or 0 if they have none.
+    """Return the exit status of the worst violation in these stopped runs, or else 2 if one is not fully checked.
 
-    An UNKNOWN or an ERROR does not count, because its status 2 would say that the cluster has not stopped. Nor does a
+    Other UNKNOWNs and ERRORs give 0: a fault that hit nothing, for example, is usual in an interactive run. So does a
     kept cluster, whose verdict is the exit status of pytest or `replay`.
     """
-    verdicts = (run.manifest.verdict for run in runs if run.manifest.kind is RunKind.UP)
-    verdict = worst(filter(None, verdicts))
-    return verdict.exit_status if verdict.is_violation else 0
+    own = [run for run in runs if run.manifest.kind is RunKind.UP]
+    verdict = worst(filter(None, (run.manifest.verdict for run in own)))
+    if verdict.is_violation:
+        return verdict.exit_status
+    return 0 if all(map(_is_fully_checked, own)) else Verdict.UNKNOWN.exit_status
+
+
+def _is_fully_checked(run: StoredRun) -> bool:
+    results = run.results()
+    if results is None or run.manifest.verdict is None:
+        return False
+    return not any(result.rule in (UNDECIDED, checking.CRASHED) for result in results.offline)
 
 
 def store_case(run: StoredRun) -> None:

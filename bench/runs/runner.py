@@ -65,8 +65,8 @@ if TYPE_CHECKING:
 
 LIMITS_S = {Phase.START: 120.0, Phase.RECOVERY: LIMIT_S, Phase.STOP: 120.0}
 """The time limit of each phase around the test, at a timeout scale of 1."""
-MAX_INTERRUPTED_BYTES = 16 << 20
-"""An interrupted run with more evidence is stored unchecked, because the checks would delay the exit by seconds."""
+QUICK_CHECK_BYTES = 16 << 20
+"""The most evidence that is checked within a few seconds."""
 HIT_WAIT_S = 1.0
 """Longer than the heartbeat interval of most systems."""
 UNFINISHED_RECOVERY = CheckResult(OUTCOME, Verdict.ERROR, "the recovery phase did not finish; please report this bug")
@@ -470,6 +470,12 @@ class Session:
         if self._simulated and self._digest is None:
             self._digest = _store_simulation(self._simulated, recording)
 
+    def end(self) -> None:
+        """End a run without a recovery phase, and stop its cluster now, instead of at the end of `open_run`."""
+        self._cluster.injector.outside_changes.refuse()
+        self.mark_end()
+        self.stop()
+
     def stop(self) -> None:
         # The outer block stops the cluster if a signal arrives while the time limit starts its thread.
         with self._running, self._phase(Phase.STOP):
@@ -479,9 +485,13 @@ class Session:
         """Record an exception that has cut the run short as the test's outcome. No recovery phase follows."""
         self._is_recovery_due = False
         if isinstance(error, KeyboardInterrupt):
-            self._spec = replace(self._spec, max_checked_bytes=min(self._spec.max_checked_bytes, MAX_INTERRUPTED_BYTES))
+            self.skip_long_check()
         if error is not self._start_error:
             self._add_error(error, Phase.TEST)
+
+    def skip_long_check(self) -> None:
+        """Store the run unchecked if it has more than `QUICK_CHECK_BYTES`, because a signal demands a prompt exit."""
+        self._spec = replace(self._spec, max_checked_bytes=min(self._spec.max_checked_bytes, QUICK_CHECK_BYTES))
 
     # The result
 
@@ -500,9 +510,13 @@ class Session:
         coverage = Coverage()
         missed = None
         if not self._skipped and recording.stored.evidence_bytes <= self._spec.max_checked_bytes:
-            with self._timing(Phase.RECOVERY):
-                evidence = recording.evidence()
-                results = self._check(evidence)
+            try:
+                with self._timing(Phase.RECOVERY):
+                    evidence = recording.evidence()
+                    results = self._check(evidence)
+            except KeyboardInterrupt:  # The evidence is whole, so the command `check` can add the results.
+                recording.finish(results, self._digest)
+                raise
             coverage = _coverage(self._spec, results, evidence)
             missed = why_unmet(self._spec.precondition, evidence) if self._spec.precondition else None
         recording.finish(results, self._digest)

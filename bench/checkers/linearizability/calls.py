@@ -9,7 +9,7 @@ from bench.checkers.linearizability.models import Call, Model
 from bench.core.operations import Access, Operation, Outcome
 from bench.core.text import phrases
 from bench.core.text.event_listing import line
-from bench.core.verdict import CheckResult, OperationRef, Verdict
+from bench.core.verdict import UNDECIDED, CheckResult, OperationRef, Verdict
 
 BUDGET = Budget(steps=500_000, in_memory=300_000)
 """A few seconds at most. A typical run needs milliseconds."""
@@ -72,7 +72,8 @@ def check_calls(check: str, calls: Sequence[Call], model: Model) -> CheckResult:
     result = check_linearizable(calls, model, budget)
     found = result.counterexample
     if found is None:
-        return CheckResult(check, result.verdict, result.reason)
+        rule = UNDECIDED if result.verdict is Verdict.UNKNOWN else ""
+        return CheckResult(check, result.verdict, result.reason, rule=rule)
     wrong = found.call.source
     request = wrong.request.describe()
     response = phrases.outcome(wrong.response, with_result=True)

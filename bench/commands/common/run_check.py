@@ -1,8 +1,11 @@
-"""The check of a stored run or a running cluster, for the `check` command."""
+"""The check of a stored run or a running cluster, for the commands `check`, `up` and `down`."""
 
 import re
 from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager
 from pathlib import Path
+
+from rich.filesize import decimal
 
 from bench.control import registry
 from bench.control.client import find, send_command
@@ -10,7 +13,8 @@ from bench.control.registry import DEFAULT_NAME
 from bench.core.verdict import CheckResult, Verdict, combined, distinct_violations, signature
 from bench.report import terminal
 from bench.report.console import VERDICT_COLOURS, console, describe_split_brain, print_lines
-from bench.runs import interactive, store
+from bench.report.progress import showing
+from bench.runs import interactive, runner, store
 from bench.runs.checking import recheck
 from bench.runs.folders import runs_path
 from bench.runs.manifest import RunKind, code_digest
@@ -37,6 +41,16 @@ def find_run(run: str) -> StoredRun:
     return store.find(runs_path(), run)
 
 
+def showing_check(run: StoredRun) -> AbstractContextManager[object]:
+    """Show that the run is being checked during the block. For a large run, say so at once in a pipe too."""
+    out = console()
+    size_bytes = run.evidence_bytes
+    doing = f"checking {decimal(size_bytes)} of evidence"
+    if size_bytes > runner.QUICK_CHECK_BYTES and not out.is_terminal:
+        print_lines(console(stderr=True), doing)
+    return showing(out, doing)
+
+
 def check_run(run: StoredRun, system: SystemSpec | None) -> Verdict:
     """Check the run again, print the results beside the stored ones, and return the verdict."""
     state = run.state
@@ -44,7 +58,7 @@ def check_run(run: StoredRun, system: SystemSpec | None) -> Verdict:
         raise UserError(f"{run.id} is {terminal.outcome(run)}; check it when it has ended")
     own_checks = default_workload(system.definition).checks if system else ()
     out = console()
-    with out.status("checking"):
+    with showing_check(run):
         rechecked = recheck(run, own_checks)
     stored = run.results()
     results = rechecked.all

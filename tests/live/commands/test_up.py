@@ -18,11 +18,13 @@ from bench.backends.live.ports import Ports
 from bench.backends.live.waiting import wait_until
 from bench.core.operations import Outcome
 from bench.core.timeline import Killed
+from bench.core.verdict import Verdict
 from bench.runs.store import RunState
 from bench.workloads.key_value.requests import Put
 from faults.errors import UserError
+from tests import forked
 from tests.docs import ROOT
-from tests.live.terminal import Terminal, final_output
+from tests.live.terminal import Terminal, final_output, wait_for_output
 
 FIRST_WRITE = Put("bench-first", "write")
 
@@ -159,6 +161,51 @@ def test_signal_stops_cluster_and_stores_run(terminal: Terminal, number: str, me
     assert terminal.stored_run().state is RunState.ENDED
     wait_until(lambda: not survivors(processes), f"{survivors(processes)} are gone")
     assert not terminal.control_file().exists()
+
+
+LARGE_RUN = """
+import sys, threading
+from bench.commands import main
+from bench.runs import checking, runner
+
+runner.QUICK_CHECK_BYTES = 0
+if sys.argv.pop() == "endless":
+    checking.check_run = lambda *_: print("the check has begun", flush=True) or threading.Event().wait()
+sys.argv = ["bench", "up", "1", "--profile", "low-latency"]
+main.main()
+"""
+
+
+def up_with_a_large_run(terminal: Terminal, check: str = "finite") -> forked.Process:
+    up = terminal.exits.enter_context(forked.started("-c", LARGE_RUN, check, cwd=ROOT, env=terminal.environment))
+    wait_for_output(up, "logs and data: ")
+    return up
+
+
+def test_down_checks_a_large_run(terminal: Terminal) -> None:
+    up = up_with_a_large_run(terminal)
+    down = terminal.run("down")
+    assert (down.returncode, up.wait()) == (0, 0)
+    assert "no violation found" in down.stdout
+    assert terminal.stored_run().manifest.verdict is Verdict.VALID
+
+
+def test_a_signal_leaves_a_large_run_unchecked_and_never_with_status_0(terminal: Terminal) -> None:
+    up = up_with_a_large_run(terminal)
+    terminal.bench().terminate()
+    assert up.wait() == 2
+    assert f"check {terminal.stored_run().id}" in up.stdout()
+
+
+def test_ctrl_c_ends_a_long_check_and_leaves_the_run_for_check(terminal: Terminal) -> None:
+    up = up_with_a_large_run(terminal, "endless")
+    process = terminal.bench()
+    down = terminal.start("bench", "down", cwd=ROOT)
+    wait_for_output(up, "the check has begun")
+    wait_for_output(down, "stopped the cluster")
+    process.send_signal(signal.SIGINT)
+    assert (up.wait(), down.wait()) == (130, 2)
+    assert terminal.run("check", "last").stdout.endswith("no violation found, checked for the first time\n")
 
 
 def test_failed_detach_reports_error_and_leaves_no_run(terminal: Terminal) -> None:

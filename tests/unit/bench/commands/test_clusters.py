@@ -6,17 +6,25 @@ import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 from click.testing import CliRunner, Result
 
 from bench.backends.live.waiting import wait_until
+from bench.checkers.linearizability import calls
+from bench.checkers.linearizability.checker import Budget
+from bench.checkers.linearizability.models import Call, register
 from bench.commands import down
 from bench.commands.common import run_check
 from bench.commands.main import cli
-from bench.control import registry
+from bench.control import lifecycle, registry
+from bench.core.errors import WaitTimeoutError
+from bench.core.evidence import Evidence
+from bench.core.user_code.timeouts import TimeLimitError
 from bench.core.verdict import CheckResult, Verdict
 from bench.runs import store
+from bench.runs.checking import check_run
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import Recording
 from tests import forked
@@ -142,6 +150,41 @@ def test_down_exits_with_the_status_of_the_worst_violation_that_it_prints(
     assert result.exit_code == status
 
 
+def exceeds_its_time(_: Evidence) -> CheckResult:
+    raise TimeLimitError(1)
+
+
+def raises(_: Evidence) -> CheckResult:
+    raise KeyError
+
+
+def exceeds_its_steps(_: Evidence) -> CheckResult:
+    writes = [Call(client, "write", 1, None, 0, 1) for client in range(3)]
+    with mock.patch.multiple(calls, BUDGET=Budget(steps=-1), STEPS_PER_CALL=0):
+        return calls.check_calls("mine", writes, register)
+
+
+@pytest.mark.parametrize("check", [exceeds_its_time, raises, exceeds_its_steps])
+def test_down_does_not_exit_with_0_if_a_check_did_not_finish(
+    check: Callable[[Evidence], CheckResult], runs: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with Recording(runs, Manifest(kind=RunKind.UP, name="up", backend="live", plan=plan(1))) as recording:
+        recording.finish(store.CheckResults(offline=check_run(RunKind.UP, [check], recording.evidence())))
+    monkeypatch.setattr(down, "stop_cluster", lambda name, by: (recording.stored, ["n1"]))
+    assert bench("down").exit_code == 2
+
+
+def test_the_deadline_of_down_does_not_include_the_check(runs: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with Recording(runs, Manifest(kind=RunKind.UP, name="up", backend="live", plan=plan(1))) as recording:
+        monkeypatch.setattr(lifecycle, "send_command", lambda *_, by: {"folder": recording.folder, "nodes": ["n1"]})
+        monkeypatch.setattr(lifecycle, "DOWN_DEADLINE_S", 0)
+        with registry.reserved("default"):
+            with pytest.raises(WaitTimeoutError):
+                lifecycle.stop_cluster("default", by="the test")
+            with registry.marked_as_checking("default"):
+                assert lifecycle.stop_cluster("default", by="the test")[1] == ["n1"]
+
+
 @pytest.mark.parametrize(("free_bytes", "why"), [(4096, "its disk is full"), (10**9, "process ended before")])
 def test_down_says_why_a_run_has_no_result(
     free_bytes: int, why: str, runs: Path, monkeypatch: pytest.MonkeyPatch
@@ -149,7 +192,9 @@ def test_down_says_why_a_run_has_no_result(
     with Recording(runs, Manifest(kind=RunKind.UP, name="up", backend="live", plan=plan(1))) as unfinished:
         monkeypatch.setattr(down, "stop_cluster", lambda name, by: (unfinished.stored, ["n1"]))
     monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=free_bytes))
-    output = bench("down").output
+    result = bench("down")
+    output = result.output
+    assert result.exit_code == 2
     assert why in output
     assert "large" not in output
     assert f"check {unfinished.stored.id}" in output
