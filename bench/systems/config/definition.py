@@ -78,7 +78,7 @@ class Definition(SystemDefinition):
     """A third-party system as defined by its system config and client file.
 
     `source` is a TOML file, or the working folder of a `--command`. `variants` are the parts after "@" in its name.
-    Raises UserError for an unknown option or an invalid claim, such as a misspelt `consistency`.
+    Raises UserError for an unknown option or value, or an invalid claim, such as a misspelt `consistency`.
     """
 
     def __init__(self, name: str, config: SystemConfig, source: Path, variants: Sequence[str] = ()) -> None:
@@ -112,6 +112,7 @@ class Definition(SystemDefinition):
         self._workload_name = picked[-1] if picked else None
         of_release = [word for word in variants if not word.startswith((WORKLOAD_OPTION, NODE_ARGUMENTS, NODE_CONFIG))]
         self.release = Release(config, self.folder, of_release)
+        self._refuse_unlisted_values()
         self.guarantees = dict(self._read_guarantees())
         if self.folder in SHIPPED.values():  # Its `expected` is not the user's to complete.
             self.guarantees["by_design"] = "nothing-else"
@@ -123,6 +124,22 @@ class Definition(SystemDefinition):
 
     def has_changed(self) -> bool:
         return any(_content(file) != content for file, content in list(self._loaded.items()))
+
+    def _refuse_unlisted_values(self) -> None:
+        """Raise UserError if an option's default, or its value in the system's name, is not among its `choices`.
+
+        This is no part of reading the config, because an export reads the config of a stored run, which may have had
+        any value.
+        """
+        for option, values in self.config.choices.items():
+            default = self.config.options[option]
+            for value in (default, self.release.fields[option]):
+                if not values or value in values:
+                    continue
+                problem = f"the option {option} has no value {value!r}; use one of {', '.join(values)}"
+                if self.config.extends and self.folder not in SHIPPED.values():  # The list may be inherited.
+                    problem += f", or set choices.{option} to a list that has it"
+                raise self.error_at(f"options.{option}", problem) if value == default else UserError(problem)
 
     def _read_guarantees(self) -> Iterator[tuple[str, str]]:
         for key, values in GUARANTEES.items():

@@ -12,7 +12,7 @@ from faults.errors import UserError
 
 SOURCES = {"path", "command", "client"}
 """The mutually exclusive keys of an action."""
-MAPPINGS = ("ports", "fixed_ports", "options", "env", "files", "data_files", "lists", "roles", "operations")
+MAPPINGS = ("ports", "fixed_ports", "options", "choices", "env", "files", "data_files", "lists", "roles", "operations")
 """The tables whose keys are the user's own names."""
 
 

@@ -101,6 +101,8 @@ def _choices(location: str, problem: str) -> str:
         return '; give a number without quotes, or exit = "hang", or outage = "any"'
     if location in ("each", "separator"):
         return "; for a second list of the nodes, add [lists.NAME] with its own each and separator"
+    if location.startswith("options[") and "got `array`" in problem:
+        return "; give the option its default here, and list its values in choices"
     kind = _type_at(location)
     if isinstance(kind, inspect.LiteralType):
         return f"; the values are {', '.join(map(repr, kind.values))}"

@@ -456,6 +456,9 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
     options: dict[Word, str] = {}
     """Fields of your own, with their defaults. With `{ sync = "never" }`, `--system mydb.toml@sync=always` sets the
     field `{sync}`."""
+    choices: dict[Word, tuple[str, ...]] = {}
+    """The values that each of the `options` may have, as in `{ sync = ["never", "always"] }`. The bench refuses any
+    other. An option without a list, or with an empty one, takes any value."""
 
     @property
     def commands(self) -> list[str]:

@@ -176,6 +176,8 @@ class ValidatedConfig(SystemConfig, frozen=True, kw_only=True):
         node_ports = self.all_ports.keys() - set(self.helper_ports)
         for name in self.fixed_ports.keys() - node_ports:
             yield "fixed_ports", f"no node has a port `{name}`; add it to [ports]"
+        for name in sorted(self.choices.keys() - self.options.keys()):
+            yield f"choices.{name}", f"there is no option `{name}`; there are {', '.join(self.options) or 'none'}"
         if isinstance(self.owner_only, tuple):
             for name in sorted(set(self.owner_only) - node_ports - self.roles.keys()):
                 yield "owner_only", f"there is no port or role `{name}`; name one, or write true"

@@ -18,7 +18,7 @@ from tests.unit.bench.systems.config.configs import load_config
         ("command = 7", "at command: Expected `str . array`, got `int`"),
         (
             "command = 'mydb'\nport = 1",
-            "unknown field `port`; the keys are extends, command, .*, go_package, options$",
+            "unknown field `port`; the keys are extends, command, .*, options, choices$",
         ),
         ("command = 'mydb'\n[unseal]", "unknown field `unseal`; the keys are extends, "),
         *(
