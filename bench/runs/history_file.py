@@ -59,7 +59,7 @@ def _linearize(calls: list[Call], model: Model, seconds: float) -> Linearizabili
     budget = Budget(steps=sys.maxsize, in_memory=MAX_CONFIGURATIONS, seconds=seconds, clock=time.monotonic)
     try:
         with time_limit(seconds + 1):
-            result = check_in_one_pass(calls, model) or check_linearizable(calls, model, budget)
+            result = check_in_one_pass(calls, model, budget) or check_linearizable(calls, model, budget)
             if result.verdict is not Verdict.VALID:
                 return result
             if any(_observes_state(call, model) for call in calls if call.known):

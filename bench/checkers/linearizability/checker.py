@@ -37,6 +37,7 @@ class Budget:
     seconds: float = math.inf
     """Measured by `clock`. A time limit makes the verdict nondeterministic."""
     clock: Callable[[], float] | None = None
+    first_slice: int = FIRST_SLICE_STEPS
 
     def __post_init__(self) -> None:
         if self.clock is None and math.isfinite(self.seconds):
@@ -219,7 +220,7 @@ class _Check:
             if type(part) is not ObjectHistory or not part.model.shortcut(part):
                 self._undecided[name] = dict.fromkeys(part.searches(), 0)
             self._steps += part.take_steps()
-        slice_steps = FIRST_SLICE_STEPS
+        slice_steps = self._budget.first_slice
         while self._undecided:
             for name in tuple(self._undecided):
                 try:

@@ -5,6 +5,7 @@ order can be rearranged to follow that rule, so neither the verdict nor the shor
 unknown outcome never completes, and so costs nothing until a read needs it.
 """
 
+import math
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Sequence
@@ -22,6 +23,9 @@ from bench.checkers.linearizability.order_search import (
     between_bounds,
     depth_first,
 )
+
+MASK_BITS_PER_STEP = 2048
+"""The width of a mask of unknown calls that costs about as much time and memory as one step of a model."""
 
 
 def prepare(model: Model, calls: Sequence[Call]) -> ObjectHistory:
@@ -87,7 +91,7 @@ class _TypedHistory(ObjectHistory):
         """Return the configuration in which call `number` is linearized next, and leads to `state`."""
         if number < self.end:
             return mask | self.bits[number], used, state, (order[0] + 1, number, order)
-        return mask, used | self.bits[number], state, (order[0] + 1, number, order)
+        return mask, used | 1 << (number - self.end), state, (order[0] + 1, number, order)
 
 
 class _OverwritableHistory(_TypedHistory):
@@ -379,9 +383,18 @@ class _CounterHistory(_TypedHistory):
             raise TypeError("not an integer")
         self._amounts = [0 if call.function in READS else amount(call) for call in self.calls]
         self._observes = [call.known and (call.function in READS or call.response is not None) for call in self.calls]
-        self._only_grows = all(change >= 0 for change in self._amounts)
-        self._unknown = self._group_unknown(self._amounts)
-        self._unknown.pop(0, None)
+        decreases = (call for call, change in zip(self.calls, self._amounts, strict=True) if change < 0)
+        self._first_decrease_s = min((call.invoked_s for call in decreases), default=math.inf)
+        self._unknown: dict[int, list[int]] = {}
+        """The unknown calls of each amount. The amounts, and the calls of each, are in order of invocation."""
+        for number in range(self.end, len(self.calls)):
+            if self._amounts[number]:
+                self._unknown.setdefault(self._amounts[number], []).append(number)
+
+    @cached_property
+    def bits(self) -> list[int]:
+        """The bits of the known calls. Those of 100,000 unknown calls would take 600 MB, so `_child` makes them."""
+        return [0] * self.end
 
     def searches(self) -> list[OrderSearch]:
         # With reusable unknown calls, a counter has infinitely many states.
@@ -397,15 +410,33 @@ class _CounterHistory(_TypedHistory):
         if not observers:
             return
         changes = {self._amounts[number]: number for number in reversed(open_calls) if not self._observes[number]}
-        for change, group in self._unknown.items():
-            unknown = self._first_unused(group, position, used)
-            if unknown is not None:
-                changes.setdefault(change, unknown)
-        highest = max(self.calls[number].response or 0 for number in observers)
-        for change, number in changes.items():
-            overshoots = self._only_grows and state + change > highest
+        for number in self._next_unknown(position, used):
+            changes.setdefault(self._amounts[number], number)
+        responses = [self.calls[number].response or 0 for number in observers]
+        highest = max(responses)
+        only_grows = self.calls[observers[-1]].completed_s < self._first_decrease_s
+        missing = responses[0] - state
+        # With many unknown calls, most sums are possible. The change that comes closest to the next response is first.
+        for change in sorted(changes, key=lambda change: abs(missing - change)):
+            number = changes[change]
+            overshoots = only_grows and state + change > highest
             if number != position and not overshoots:
                 yield self._child(number, mask, used, self.step(number, state), order)
+
+    def _next_unknown(self, position: int, used: int) -> Iterator[int]:
+        """Yield the earliest unused unknown call of each amount, if it began before call `position` completed.
+
+        Charges steps for each amount and for the width of `used`, so that the budget bounds time and memory however
+        many outcomes are unknown. A call that begins later costs nothing.
+        """
+        begun = self.completions[position].unknown
+        for numbers in self._unknown.values():
+            if numbers[0] not in begun:
+                return
+            self.steps += 1 + used.bit_length() // MASK_BITS_PER_STEP
+            first = bisect_left(numbers, True, key=lambda number: not used >> (number - self.end) & 1)
+            if first < len(numbers) and numbers[first] in begun:
+                yield numbers[first]
 
 
 _HISTORIES: dict[DataType, type[ObjectHistory]] = {

@@ -25,7 +25,7 @@ import operator
 import traceback
 from bisect import insort
 from collections import deque
-from collections.abc import Callable, Generator, Hashable, Iterator, Sequence
+from collections.abc import Callable, Generator, Hashable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Any, NamedTuple
 
@@ -62,9 +62,51 @@ OrderSearch = Generator[int, None, DeadEnd | None]
 class _Completion(NamedTuple):
     """The candidates to linearize just before one call completes, as indexes into the object's list of calls."""
 
+    bit: int
+    """The completing call's bit in the mask of open calls."""
     in_flight: tuple[int, ...]
     reads_in_flight: tuple[int, ...]
     unknown: range
+
+
+class _Completions(dict[int, _Completion]):
+    """The completions by position, computed when a search first reaches them.
+
+    All of them together grow with the square of the concurrency, which a search that ends early need not pay for.
+    """
+
+    def __init__(self, part: "ObjectHistory") -> None:
+        self._remaining = self._generate(part.calls, part.end, part.bits, part.model)
+
+    def __missing__(self, position: int) -> _Completion:
+        while len(self) <= position:
+            self[len(self)] = next(self._remaining)
+        return self[position]
+
+    @staticmethod
+    def _generate(calls: Sequence[Call], end: int, bits: list[int], model: Model) -> Iterator[_Completion]:
+        """Yield the calls in flight at each completion, and give each call of known outcome its bit in search masks.
+
+        An invocation at the instant of a completion counts as earlier. The completing call is listed first, then the
+        others by latest completion. That saved 90% of the steps in histories of 50 clients.
+        """
+        arriving = sorted(range(end), key=lambda number: calls[number].invoked_s, reverse=True)
+        in_flight: list[int] = []
+        free = list(range(end))  # A heap of the bit positions that no open call has. Reusing them keeps masks small.
+        available = end
+        is_read_only = [model.read_only(call) for call in calls[:end]]
+        for position in range(end):
+            now_s = calls[position].completed_s
+            while arriving and calls[arriving[-1]].invoked_s <= now_s:
+                number = arriving.pop()
+                insort(in_flight, number)
+                bits[number] = 1 << heapq.heappop(free)
+            while available < len(calls) and calls[available].invoked_s <= now_s:
+                available += 1
+            reads = tuple(number for number in in_flight if is_read_only[number])
+            yield _Completion(bits[position], (position, *reversed(in_flight[1:])), reads, range(end, available))
+            in_flight.remove(position)
+            heapq.heappush(free, bits[position].bit_length() - 1)
 
 
 class ObjectHistory:
@@ -90,12 +132,15 @@ class ObjectHistory:
 
     @cached_property
     def bits(self) -> list[int]:
-        """Each call's bit in the mask of used unknown calls or, once `completions` is computed, of open calls."""
+        """Each call's bit in the mask of used unknown calls or of open calls.
+
+        A call of known outcome has 0 until a search has reached one of the `completions` at which it is in flight.
+        """
         return [0] * self.end + [1 << number for number in range(len(self.calls) - self.end)]
 
     @cached_property
-    def completions(self) -> list[_Completion]:
-        return list(self._completions())
+    def completions(self) -> Mapping[int, _Completion]:
+        return _Completions(self)
 
     @cached_property
     def predecessors(self) -> list[int]:
@@ -108,32 +153,6 @@ class ObjectHistory:
             predecessors[number] = last_bit.get(signature, 0)
             last_bit[signature] = self.bits[number]
         return predecessors
-
-    def _completions(self) -> Iterator[_Completion]:
-        """Yield the calls in flight at each completion, and give each call of known outcome its bit in search masks.
-
-        An invocation at the instant of a completion counts as earlier. The completing call is listed first, then the
-        others by latest completion. That saved 90% of the steps in histories of 50 clients.
-        """
-        calls = self.calls
-        end = self.end
-        arriving = sorted(range(end), key=lambda number: calls[number].invoked_s, reverse=True)
-        in_flight: list[int] = []
-        free = list(range(end))  # A heap of the bit positions that no open call has. Reusing them keeps masks small.
-        available = end
-        is_read_only = [self.model.read_only(call) for call in calls[:end]]
-        for position in range(end):
-            now_s = calls[position].completed_s
-            while arriving and calls[arriving[-1]].invoked_s <= now_s:
-                number = arriving.pop()
-                insort(in_flight, number)
-                self.bits[number] = 1 << heapq.heappop(free)
-            while available < len(calls) and calls[available].invoked_s <= now_s:
-                available += 1
-            reads = tuple(number for number in in_flight if is_read_only[number])
-            yield _Completion((position, *reversed(in_flight[1:])), reads, range(end, available))
-            in_flight.remove(position)
-            heapq.heappush(free, self.bits[position].bit_length() - 1)
 
     def step(self, number: int, state: Any) -> Any:
         """Return the state after `calls[number]`, or ILLEGAL. Raises ModelFailedError if the model raises."""
@@ -212,7 +231,7 @@ def _is_hashable(value: object) -> bool:
 def depth_first(part: ObjectHistory) -> OrderSearch:
     """Search for a linearization by backtracking. Yield the memory use, and return None on success or a `DeadEnd`."""
     visited: set[tuple[int, int, int, Any]] = set()
-    end = len(part.completions)
+    end = part.end
     farthest = DeadEnd(0, EMPTY_ORDER, part.initial)
     stack: list[tuple[int, Iterator[Configuration]]] = [(0, iter([(0, 0, part.initial, EMPTY_ORDER)]))]
     while stack:
@@ -275,8 +294,8 @@ _Keep = Callable[[Frontier, tuple[Any, int], int, LegalOrder], bool]
 def _sweep(part: ObjectHistory, keep: _Keep, *, reuses_unknown: bool = False) -> OrderSearch:
     """Advance the configurations that `keep` accepts through all completions."""
     frontier: Frontier = {(part.initial, 0): {0: EMPTY_ORDER}}
-    for position in range(len(part.completions)):
-        bit = part.bits[position]
+    for position in range(part.end):
+        bit = part.completions[position].bit
         next_frontier: Frontier = {}
         visited: Frontier = {}
         kept = len(frontier)

@@ -1,20 +1,20 @@
 """Checks of sets and counters in one pass over the sorted calls, however many outcomes are unknown.
 
 For a set that only grows, the check decides linearizability. For a counter that is NP-hard, so each read is compared
-with its bounds, as in Jepsen, and a short search follows if few outcomes are unknown.
+with its bounds, as in Jepsen, and a search of limited cost follows. If that search cannot finish, the result says that
+only the bounds were checked.
 """
 
 import math
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
 from bench.checkers.linearizability.checker import Budget, LinearizabilityResult, check_linearizable, why_malformed
 from bench.checkers.linearizability.models import READS, Call, Model, amount, by_key, counter, format_value, set_model
 from bench.core.verdict import Verdict
 from faults.phrases import counted
 
-MAX_UNKNOWN_IN_SEARCH = 200
-"""A counter with more unknown outcomes gets no search, because each one multiplies the possible orders."""
 SEARCH_STEPS = 300_000
 """The step limit of the search for a counter's order. If it runs out, the bounds alone decide."""
 SEARCH_STEPS_PER_CALL = 40
@@ -28,8 +28,13 @@ Violations = Iterator[tuple[str, tuple[Call, ...]]]
 """The reason for each violation, with the calls that contradict each other."""
 
 
-def check_in_one_pass(calls: Sequence[Call], model: Model) -> LinearizabilityResult | None:
-    """Check a grow-only set or a counter quickly. Return None if the calls need the full linearizability search."""
+def check_in_one_pass(
+    calls: Sequence[Call], model: Model, budget: Budget | None = None
+) -> LinearizabilityResult | None:
+    """Check a grow-only set or a counter quickly. Return None if the calls need the full linearizability search.
+
+    `budget` is that of the whole check. The search for a counter's order gets a part of it.
+    """
     if model not in (set_model, counter) or why_malformed(calls, model):
         return None
     if not all(_is_supported(call, model) for call in calls):
@@ -48,16 +53,29 @@ def check_in_one_pass(calls: Sequence[Call], model: Model) -> LinearizabilityRes
         covered += covered_of_key
         if key and not covered_of_key and any(add.known for add in adds):
             unread_key = f" of key {key}"
-    if model is counter and sum(not call.known for call in calls) <= MAX_UNKNOWN_IN_SEARCH:
-        steps = min(SEARCH_STEPS + SEARCH_STEPS_PER_CALL * len(calls), MAX_SEARCH_STEPS)
-        result = check_linearizable(calls, model, Budget(steps))
-        if result.verdict is Verdict.INVALID:
-            return result
+    claim = f"{len(calls)} calls have a legal order"
+    if model is counter:
+        searched = check_linearizable(calls, model, _search_budget(calls, budget or Budget(MAX_SEARCH_STEPS)))
+        if searched.verdict is Verdict.UNKNOWN:
+            claim = f"checked only that every read is within its bounds; linearizability is {searched.reason}"
+        elif searched.verdict is not Verdict.VALID:
+            return searched
     if unread_key or not covered:
         reason = f"no read succeeded after an acknowledged change{unread_key}; add final reads"
         return LinearizabilityResult(Verdict.UNKNOWN, reason)
-    claim = "every read is within its bounds" if model is counter else f"{len(calls)} calls have a legal order"
     return LinearizabilityResult(Verdict.VALID, f"{claim}; {_describe_coverage(calls, covered)}")
+
+
+def _search_budget(calls: Sequence[Call], whole: Budget) -> Budget:
+    """Return the budget of a counter's search.
+
+    It leaves half of the time, so that the result of the bounds is not lost to the time limit. Both searches of every
+    key get a slice within the first half of the steps, so that slow keys do not hide a plain violation on a later one.
+    """
+    steps = min(SEARCH_STEPS + SEARCH_STEPS_PER_CALL * len(calls), MAX_SEARCH_STEPS, whole.steps)
+    searches = 2 * len({call.key for call in calls})
+    first_slice = min(whole.first_slice, math.ceil(steps / 2 / searches))
+    return replace(whole, steps=steps, seconds=whole.seconds / 2, first_slice=first_slice)
 
 
 def _covered_adds(adds: Sequence[Call], reads: Sequence[Call]) -> list[Call]:

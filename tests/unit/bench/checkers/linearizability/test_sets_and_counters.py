@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import itertools
 import random
 from collections import Counter
 
 import pytest
 
-from bench.checkers.linearizability.checker import check_linearizable
+from bench.checkers.linearizability.checker import Budget, check_linearizable
 from bench.checkers.linearizability.models import Call, Model, counter, set_model
 from bench.checkers.linearizability.sets_and_counters import check_in_one_pass
 from bench.core.verdict import Verdict
@@ -91,7 +92,7 @@ COUNTERS = {
     "failed and counted meanwhile": (add(1) + add(2, "fail", during=read(3)), "INVALID", "only 1 to 1"),
     "failed and not counted": (add(1) + add(2, "fail") + read(1), "VALID", "cover 1 of 1"),
     "lower bound at the invocation": (add(1) + read(1, during=add(2)), "VALID", "1 never read"),
-    "upper bound at the completion": (add(1) + read(3, during=add(2)), "VALID", "within its bounds"),
+    "upper bound at the completion": (add(1) + read(3, during=add(2)), "VALID", "3 calls have a legal order"),
     "read before its add": (read(1) + add(1), "INVALID", "only 0 to 0"),
     "back within the bounds": (add(1) + add(2, "info") + read(3) + read(1), "INVALID", "only 3 to 3"),
     "no sum of the changes": (add(1) + add(2, "info") + read(2), "INVALID", "cannot be linearized"),
@@ -118,3 +119,53 @@ def test_each_outcome_of_jepsens_set_checkers_has_its_result(name: str) -> None:
 @pytest.mark.parametrize("name", COUNTERS)
 def test_each_bound_of_jepsens_counter_checker_has_its_result(name: str) -> None:
     assert_result(counter, *COUNTERS[name])
+
+
+def timeouts(amounts: list[int], from_s: float, key: str | None = None) -> list[Call]:
+    return [
+        Call((key, from_s, client), "add", amount, None, from_s, from_s + 1, key, known=False)
+        for client, amount in enumerate(amounts)
+    ]
+
+
+def read_during_an_add_of_5(value: int) -> list[Call]:
+    return [Call(0, "add", 5, None, 10, 13), Call(1, "read", None, value, 11, 12), Call(1, "read", None, 5, 14, 15)]
+
+
+def odd_read_of_even_adds(key: str | None = None) -> list[Call]:
+    """Return an impossible history that is within its bounds, and has too many sums to try."""
+    acknowledged = Call((key, "add"), "add", 2, None, 0, 1, key)
+    return [acknowledged, *timeouts(list(range(2, 80, 2)), 2, key), Call((key, "read"), "read", None, 801, 4, 5, key)]
+
+
+UNRELATED = {
+    "later timeouts": timeouts([1] * 201, 20),
+    "later timeouts of many amounts": timeouts(list(range(-2000, 2000)), 20),
+    "earlier timeouts, and a later decrement": timeouts(list(range(6, 1000)), 0) + timeouts([-1], 20),
+    "timeouts of another key": timeouts([1] * 1000, 0, "other"),
+    "reads that time out": [Call(client, "read", None, None, 0, 1, known=False) for client in range(2, 1000)],
+}
+
+
+@pytest.mark.parametrize("name", UNRELATED)
+@pytest.mark.parametrize(("value", "phrase"), [(3, "cannot be linearized"), (5, "calls have a legal order")])
+def test_unrelated_timeouts_do_not_change_the_result_of_a_counter(name: str, value: int, phrase: str) -> None:
+    result = check_in_one_pass(read_during_an_add_of_5(value) + UNRELATED[name], counter)
+    assert result is not None
+    assert phrase in result.reason
+
+
+def test_slow_keys_do_not_hide_a_violation_on_a_later_key() -> None:
+    slow = [call for key in range(20) for call in odd_read_of_even_adds(str(key))]
+    result = check_in_one_pass(slow + read_during_an_add_of_5(3), counter, Budget(steps=50_000))
+    assert result is not None
+    assert result.verdict is Verdict.INVALID
+
+
+@pytest.mark.parametrize("limit", ["steps", "seconds"])
+def test_a_counter_whose_search_cannot_finish_names_the_weaker_guarantee(limit: str) -> None:
+    budget = Budget(steps=5000) if limit == "steps" else Budget(seconds=10, clock=itertools.count().__next__)
+    result = check_in_one_pass(odd_read_of_even_adds(), counter, budget)
+    assert result is not None
+    assert result.verdict is Verdict.VALID
+    assert result.reason.startswith("checked only that every read is within its bounds; linearizability is not decided")
