@@ -177,6 +177,8 @@ def _plural(item: Schema) -> str:
     words = _type_of(item)
     if "$ref" in item:
         return words.replace("](", "s](")
+    if item.get("type") == "array":
+        return words.replace("list", "lists", 1)
     return words if "enum" in item else f"{words}s"
 
 
