@@ -24,6 +24,8 @@ from bench.runs.manifest import Manifest
 from bench.systems.files import digest_of
 
 GIT_TIMEOUT_S = 10.0
+READ_ONLY = ("--no-optional-locks", "-c", "diff.autoRefreshIndex=false", "-c", "core.fsmonitor=false")
+"""Otherwise `git diff` may start a daemon, and rewrites the index under a lock that stays if Git is killed."""
 
 
 class Build(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -102,7 +104,7 @@ def build_of(project: Project, manifest: Manifest, evidence: Evidence) -> Build:
 
 def _git(project: Path, *arguments: str) -> bytes:
     """Return the output of a Git command, or nothing if it fails."""
-    command = ["git", "--no-optional-locks", "-C", str(project), *arguments]
+    command = ["git", *READ_ONLY, "-C", str(project), *arguments]
     with contextlib.suppress(OSError, TimeoutExpired), Popen(command, stdout=PIPE, stderr=DEVNULL) as git:
         try:
             output, _ = git.communicate(timeout=GIT_TIMEOUT_S)
