@@ -10,7 +10,7 @@ import json
 import re
 import shlex
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from itertools import pairwise
 from typing import NamedTuple
@@ -34,7 +34,7 @@ SECRET_PART = re.compile(rf"(?i){SECRET_WORD}s?[_.-](?!.*(?:file|path|dir|sock|u
 NO_SECRET = re.compile(rf"(?i)true|false|yes|off|none|null|trust|{REDACTED}|{SECRET_WORD}")
 """Switches, and a password such as "password", whose replacement would garble every setting of that name."""
 WELL_KNOWN = re.compile("(?i)admin|bench|default|example|guest|mariadb|mysql|postgres|rabbitmq|redis|root|test|user")
-"""Passwords that also name programs and users. An export keeps them, because its commands must still run."""
+"""Default passwords. They also name programs and users, so their replacement would garble paths and commands."""
 CREDENTIALS = (
     re.compile(r"""://[^\s/:]*:(?!\d+[,;])([^\s/"\\]+)(?=@)"""),  # Not the port in n1@http://a:7001,n2@http://b:7002.
     re.compile(r"(?i)authorization.{1,16}?basic ([\w+/=]+)"),
@@ -57,6 +57,7 @@ REFERENCE = re.compile(r"^\$[\w({]|^`|\{[\w.:-]*\}|^%s$")
 ENDS_WITH_ESCAPE = re.compile(r"(?:\\[nrt]|\\u[\da-fA-F]{4}|\\x[\da-f]{2}|%[\dA-F]{2}|\[[\d;]*m)\Z")
 """An escaped character or a terminal's colour code. It ends with a letter or a digit, but is no part of a word."""
 MAX_ESCAPE_CHARS = 24
+ELLIPSIS = "..."
 
 
 class Span(NamedTuple):
@@ -66,7 +67,9 @@ class Span(NamedTuple):
 
 def is_secret(name: str, value: str) -> bool:
     """Return whether the name of a variable, an option or a setting says that its value is a secret."""
-    return len(value) >= _min_chars(name) and not NO_SECRET.fullmatch(value) and not value.isspace()
+    if len(value) < _min_chars(name) or value.isspace():
+        return False
+    return not (NO_SECRET.fullmatch(value) or WELL_KNOWN.fullmatch(value))
 
 
 @lru_cache(maxsize=4096)
@@ -103,8 +106,7 @@ def of_settings(text: str, *, is_program: bool = False) -> frozenset[str]:
             value = groups.get("quoted") or groups.get("bare") or ""
             if is_secret(match["name"], value):
                 found.add(value)
-    literal = (value for value in found if not REFERENCE.search(value) and not WELL_KNOWN.fullmatch(value))
-    return frozenset(value for value in literal if is_secret("password", value))
+    return frozenset(value for value in found if not REFERENCE.search(value) and is_secret("password", value))
 
 
 def spellings(secret: str) -> set[str]:
@@ -165,10 +167,35 @@ def merged(spans: Iterable[Span]) -> list[Span]:
     return result
 
 
-class Secrets:
-    """The secrets of one run. One thread may add some while others use them."""
+def _cut_places(text: str, words: Iterable[str]) -> Iterator[Span]:
+    """Yield each place where an ellipsis follows the beginning of one of the words, or precedes its end."""
+    cuts = [match.span() for match in re.finditer(re.escape(ELLIPSIS), text)]
+    for word in words if cuts else ():
+        for start, end in cuts:
+            head = text.find(word[:MIN_CHARS], max(0, start - len(word)), start)
+            while head >= 0 and not word.startswith(text[head:start]):
+                head = text.find(word[:MIN_CHARS], head + 1, start)
+            if head >= 0:
+                yield Span(head, start)
+            tail = text.rfind(word[-MIN_CHARS:], end, end + len(word))
+            while tail >= 0 and not word.endswith(text[end : tail + MIN_CHARS]):
+                tail = text.rfind(word[-MIN_CHARS:], end, tail + MIN_CHARS - 1)
+            if tail >= 0:
+                yield Span(end, tail + MIN_CHARS)
 
-    def __init__(self, values: Iterable[str] = ()) -> None:
+
+class Secrets:
+    """The secrets of one run. One thread may add some while others use them.
+
+    The absolute `paths` and their parents stay whole in a text, because a local password is often the project's name.
+    `on_first` is called before the first secret is added.
+    """
+
+    def __init__(
+        self, values: Iterable[str] = (), *, paths: Sequence[str] = (), on_first: Callable[[], None] = lambda: None
+    ) -> None:
+        self.paths = paths
+        self._on_first = on_first
         self._spellings: dict[str, set[str]] = {}
         self._finders: list[Finder] = []
         self.add(values)
@@ -178,19 +205,35 @@ class Secrets:
 
     def add(self, values: Iterable[str]) -> None:
         if new := {value: spellings(value) for value in values if value not in self._spellings}:
+            if not self._spellings:
+                self._on_first()
             self._finders.append(Finder(set().union(*new.values())))
             self._spellings.update(new)
 
-    def hide(self, text: str) -> str:
-        """Return the output of a node or an application with `REDACTED` for each secret."""
-        spans = merged(span for finder in self._finders for span in finder.spans(text))
+    def hide(self, text: str, also: Iterable[Span] = ()) -> str:
+        """Return the output of a node or an application with `REDACTED` for each secret, and for the spans `also`."""
+        spans = merged([*also, *(span for finder in self._finders for span in finder.spans(text))])
+        spans = [span for span in spans if not self._is_in_path(text, span)]
         kept = zip((0, *(span.end for span in spans)), (*(span.start for span in spans), len(text)), strict=True)
         return REDACTED.join(text[start:end] for start, end in kept)
 
-    def within(self, content: bytes) -> set[str]:
-        """Return the secrets that the content of a file has in any spelling."""
-        return {
-            value
-            for value, forms in self._spellings.copy().items()
-            if any(form.encode(errors="backslashreplace") in content for form in forms)
-        }
+    def hide_abbreviated(self, text: str) -> str:
+        """Like `hide`, and also hide the rest of a secret that an ellipsis has cut, as in pytest's assertions."""
+        return self.hide(text, _cut_places(text, set[str]().union(*self._spellings.copy().values())))
+
+    def _is_in_path(self, text: str, span: Span) -> bool:
+        """Return whether the text up to the end of the span is the beginning of one of the `paths`."""
+        word = text[span.start : span.end]
+        heads = (path[: match.end()] for path in self.paths for match in re.finditer(re.escape(word), path))
+        return any(text.endswith(head, 0, span.end) for head in heads)
+
+    def within(self, content: bytes, *, is_verbatim: bool = False) -> set[str]:
+        """Return the secrets that the content of a file has in any spelling, or with `is_verbatim` only as they are."""
+        found = set()
+        for value, forms in self._spellings.copy().items():
+            candidates = [value] if is_verbatim else forms
+            present = [form for form in candidates if form.encode(errors="backslashreplace") in content]
+            is_long = any(len(form) >= WORD_CHARS for form in present)
+            if is_long or (present and any(Finder(present).spans(content.decode(errors="replace")))):
+                found.add(value)
+        return found

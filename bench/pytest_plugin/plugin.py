@@ -131,6 +131,7 @@ def pytest_collection_finish(session: pytest.Session) -> None:
     if is_used or _has_options(session.config):
         _load(session.config)
         import_module("bench.pytest_plugin.runs")
+        import_module("bench.pytest_plugin.secret_output")
 
 
 def _has_options(config: pytest.Config) -> bool:
@@ -365,6 +366,16 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
         from bench.core.user_code.tracebacks import drop_own_frames
 
         drop_own_frames(error)
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True, specname="pytest_runtest_makereport")
+def pytest_hide_secrets(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    report = yield
+    if "_raft_bench" in _fixtures_of(item):
+        from bench.pytest_plugin.secret_output import hide_secrets
+
+        hide_secrets(item, report, [run.cluster.backend.state.secrets for run in _runs_around(item)])
+    return report
 
 
 @pytest.hookimpl(trylast=True)  # After pytest's --durations, which must still see the calls of late skips.

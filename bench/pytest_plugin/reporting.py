@@ -25,6 +25,8 @@ from bench.runs.result import Run
 from bench.verdicts.checklist import EXCLUDED_REPLICA, NO_LOCAL_READS
 from bench.verdicts.revision import DATA_NOT_CHECKED, NO_DATA
 
+SECTION = "cluster"
+"""The name of the bench's part of a test's report."""
 MAX_ROWS = 200
 """The maximum number of tests in the table, because GitHub limits the size of a step summary."""
 
@@ -75,7 +77,7 @@ def attach(
         headline, *lines = _section(view, result, name_in_file(item))
         if has_headline or not headline.endswith(result.reason):
             lines.insert(0, headline)
-        item.add_report_section("call", "cluster", "\n".join(lines))
+        item.add_report_section("call", SECTION, "\n".join(lines))
 
 
 def attach_events(item: pytest.Item, run: Run, evidence: Callable[[], Evidence], since_s: float) -> None:
@@ -87,7 +89,7 @@ def attach_events(item: pytest.Item, run: Run, evidence: Callable[[], Evidence],
     lines = event_listing.lines(whole.until(until_s), since_s)
     log = (line for line in read_log(run.stored) if line.at_s >= since_s)
     lines += terminal.sections(application_excerpts(log, whole.until(until_s), None))
-    item.add_report_section("call", "cluster", "\n".join(["faults and events, in seconds from the start", *lines]))
+    item.add_report_section("call", SECTION, "\n".join(["faults and events, in seconds from the start", *lines]))
 
 
 def attach_waivers(item: pytest.Item, counts: Mapping[str, int]) -> None:

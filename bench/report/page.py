@@ -6,6 +6,7 @@ Keys, values and names are escaped, and only the page's own script may run.
 import base64
 import hashlib
 import inspect
+import re
 from collections.abc import Iterator, Sequence
 from functools import cache
 from pathlib import Path
@@ -19,6 +20,7 @@ from bench.checkers.traces import transitions
 from bench.checkers.traces.rules import BY_NAME
 from bench.core.analysis import periods
 from bench.core.case import Rounds
+from bench.core.secrets import WORD_CHARS, Secrets
 from bench.core.text.events import Event, of_faults
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import (
@@ -39,6 +41,7 @@ from bench.report.run_view import RunView, view_of
 from bench.report.shapes import Chart
 from bench.report.stacks import stuck_nodes
 from bench.runs import store
+from bench.runs.private_files import write_atomically
 from bench.runs.store import RunState, StoredRun
 from bench.scenarios.known_bugs import BUGS
 from bench.verdicts import table
@@ -47,6 +50,7 @@ from bench.verdicts.checklist import ChecklistRow, RecoveryCheck
 STATIC = Path(__file__).with_name("static")
 SCRIPTS = ("chart.js", "topology.js", "page.js")
 STYLE_SHEETS = ("chart.css", "topology.css", "page.css")
+WORD_OR_NUMBER = re.compile(r"[A-Za-z_ -]+|[\d.]+")
 VERDICT_SUMMARIES = {
     None: "The run has not been checked yet.",
     Verdict.ERROR: "An error occurred. Its cause may be the system, the test or the bench.",
@@ -78,8 +82,18 @@ class Screen(NamedTuple):
 def write(run: StoredRun) -> RunView:
     """Write the run's report.html and return its data. Raises UserError if the run cannot be read, and OSError."""
     view = view_of(run)
-    store.write_atomically(run.report, page(view).encode())
+    write_atomically(run.report, _without_secrets(page(view), run).encode(), Secrets())  # CI uploads it.
     return view
+
+
+def _without_secrets(text: str, run: StoredRun) -> str:
+    """Hide the run's secrets in a whole page, such as in the system's options. Quotations have lost theirs already.
+
+    A secret that is only a word or a number stays, because the page's own code may have it too.
+    """
+    secrets = run.secrets()
+    distinct = (value for value in secrets if len(value) >= WORD_CHARS and not WORD_OR_NUMBER.fullmatch(value))
+    return Secrets(distinct, paths=secrets.paths).hide(text)
 
 
 def try_write_report(folder: Path) -> str:
@@ -104,7 +118,9 @@ def page(view: RunView) -> str:
     rows = terminal.applicable_recovery_checks(view.evidence, view.results)
     bug = BUGS.get(manifest.plan.seeded_bug or "")
     # The case is embedded, so that the page alone is enough to reproduce the run.
-    attached = Path(f"{manifest.name}.json") if view.case and not view.case.applications else None
+    case_json = view.case.to_json() if view.case else b""
+    is_attached = view.case and not view.case.applications and not view.run.secrets().within(case_json)
+    attached = Path(f"{manifest.name}.json") if is_attached else None
     return template("run.html").render(
         manifest=manifest,
         outcome=terminal.outcome(view.run),
@@ -125,7 +141,7 @@ def page(view: RunView) -> str:
         pictures=[Markup(svg(screen.chart)) for screen in screens],
         faults=terminal.faults(view.case).splitlines() if view.case is not None else [],
         attached=attached,
-        case_base64=base64.b64encode(view.case.to_json()).decode() if view.case else "",
+        case_base64=base64.b64encode(case_json).decode(),
         commands=dict(_next_commands(view, attached)),
         advice=terminal.advice(failures),
         panel=log_panel(view.log, view.evidence, screens[0].chart, instants),

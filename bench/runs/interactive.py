@@ -9,6 +9,7 @@ from bench.core.steps import Steps
 from bench.core.verdict import UNDECIDED, Verdict, first_violation, worst
 from bench.runs import checking, store
 from bench.runs.manifest import RunKind
+from bench.runs.private_files import write_atomically
 from bench.runs.reproduction import stored_violation
 from bench.runs.store import StoredRun
 from bench.scenarios.steps.derivation import derive_steps
@@ -40,7 +41,7 @@ def store_case(run: StoredRun) -> None:
     results = run.results()
     case = _derive_case(run, results) if results else None
     if case:
-        store.write_atomically(run.folder / store.CASE, case.to_json())
+        write_atomically(run.folder / store.CASE, case.to_json())
 
 
 def case_of(run: StoredRun) -> Case:

@@ -59,7 +59,16 @@ def classify(raised: BaseException, phase: Phase, cluster: Cluster, manifest: Ma
 
     A violated invariant is INVALID. A failed assertion of the user is FAILED, and so is a timeout or a crash
     during a wait of the user's test. A capability that the test lacks is SKIPPED. Everything else is ERROR.
+    The result has no given secret, although the exception may quote any output of a node or an application.
     """
+    result = _classify(raised, phase, cluster, manifest)
+    hide = cluster.backend.state.secrets.hide_abbreviated
+    location = line_of(raised) if result.reason.startswith(line_of(raised)) else ""
+    reason = location + hide(result.reason.removeprefix(location))
+    return replace(result, reason=reason, details=tuple(map(hide, result.details)))
+
+
+def _classify(raised: BaseException, phase: Phase, cluster: Cluster, manifest: Manifest) -> CheckResult:
     error = without_pytest(raised)
     is_test = phase is Phase.TEST
     match error:

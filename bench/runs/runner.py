@@ -49,6 +49,7 @@ from bench.runs.checking import OUTCOME
 from bench.runs.early_checks import EarlyChecks
 from bench.runs.manifest import RunKind
 from bench.runs.outcomes import FAILED_WAIT, NEVER_SERVED, STOPPED, TIME_LIMIT, Phase, classify, timeout_fails_test
+from bench.runs.private_files import write_atomically
 from bench.runs.result import Run
 from bench.runs.specs import LIMIT_S, Announce, RunSpec, SearchHooks, Serving, Test, prepare_case
 from bench.runs.store import CheckResults, Recording
@@ -147,7 +148,7 @@ def run_case(
     finally:  # A user may press Ctrl-C as soon as a failure is explained, and then ask for its test.
         run: Run | None = getattr(session, "run", None)
         if search and spec.case and run and run.coverage.rounds:
-            store.write_atomically(run.folder / store.CASE, run.executed_case(spec.case).to_json())
+            write_atomically(run.folder / store.CASE, run.executed_case(spec.case).to_json())
         if run and on_stored:
             on_stored(run)
     return session.run

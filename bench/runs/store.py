@@ -9,7 +9,7 @@
         nodes/<node>/        trace.jsonl, the node's data, and the dumps of its stacks
         verdict.json         the results
         pytest.json          for a failed test, its build and its measured rate (`bench.runs.failed_test`)
-        secrets.json         the secrets that the files above have by mistake, if any; reports and exports replace them
+        secrets.json         the secrets that the files above have by mistake, if any (`bench.runs.private_files`)
         report.html          all of the above as a page
         cluster.log, toxiproxy.log, prometheus.log, prometheus/
         up.log               the output of `up --detach` after it has returned
@@ -26,7 +26,6 @@ import contextlib
 import errno
 import fcntl
 import itertools
-import json
 import math
 import os
 import re
@@ -51,7 +50,9 @@ from bench.core.history import HistoryRecord
 from bench.core.secrets import Secrets, of_variables
 from bench.core.timeline import AnyRecord, Record
 from bench.core.verdict import CheckResult, combined
+from bench.runs import private_files
 from bench.runs.manifest import FORMAT, Manifest
+from bench.runs.private_files import PrivateFiles, write_atomically
 from bench.systems.spec import SystemSpec
 from bench.workloads import parse_history
 from faults import locks
@@ -70,7 +71,6 @@ HISTORY = "history.jsonl"
 TIMELINE = "timeline.jsonl"
 TRACE = "nodes/{}/trace.jsonl"
 VERDICT = "verdict.json"
-SECRETS = "secrets.json"
 PYTEST = "pytest.json"
 REPORT = "report.html"
 LOG = "cluster.log"
@@ -86,8 +86,6 @@ UNSAFE_IN_NAME = re.compile(r"[^A-Za-z0-9_.,+=-]|^\.+")
 """Characters to replace in a folder name. They include brackets, because Redis treats its config path as a glob."""
 STAMP = "%Y%m%dT%H%M%SZ"
 """The start of a run in UTC, with which the name of its folder begins."""
-SECRETS_INTERVAL_S = 0.5
-"""How often a live run updates its list of secrets, for an export while it runs or after the bench was killed."""
 DECODE_ERRORS = (msgspec.MsgspecError, ValueError, RecursionError)
 
 
@@ -137,13 +135,11 @@ class Recording:
         self.toxiproxy_log = self.folder / "toxiproxy.log"
         self.prometheus_log = self.folder / "prometheus.log"
         self.prometheus_folder = self.folder / "prometheus"
-        self.secrets = Secrets(of_variables(os.environ))
+        given = of_variables(os.environ) | manifest.system.secrets
+        growing = (HISTORY, TIMELINE, LOG)
+        self._private_files = PrivateFiles(self.folder, given, growing, replaced=(MANIFEST, CASE, VERDICT, PYTEST))
+        self.secrets = self._private_files.secrets
         """The secrets that the bench was given for this run."""
-        self._leaked: set[str] = set()
-        self._searched_for: list[str] = []
-        self._searched_bytes: dict[str, int] = {}
-        self._search_lock = locks.Lock()
-        self._is_closed = threading.Event()
         self._lock = locks.Lock()
         self._over = False
         self._ended_s: float | None = None
@@ -154,16 +150,15 @@ class Recording:
         fcntl.flock(self._history, fcntl.LOCK_EX | fcntl.LOCK_NB)
         self._update_manifest(zero_s=self.zero_s or None)
         if case:
-            (self.folder / CASE).write_bytes(case.to_json())
+            write_atomically(self.folder / CASE, case.to_json(), self.secrets)
 
     def __enter__(self) -> Recording:
         if self.manifest.backend == "live":
-            threading.Thread(target=self._keep_storing_secrets, name="secrets", daemon=True).start()
+            threading.Thread(target=self._private_files.keep_updating_list, name="secrets", daemon=True).start()
         return self
 
     def __exit__(self, *_: object) -> None:
-        with self._search_lock:
-            self._is_closed.set()
+        self._private_files.close()
         self._history.close()
         self._timeline.close()
 
@@ -205,9 +200,9 @@ class Recording:
         while self._final_sizes:
             file, size = self._final_sizes.popitem()
             if file == self.log and file.stat().st_size > size:
-                with file.open("rb") as log, (self.folder / KEPT_LOG).open("wb") as kept:
+                with file.open("rb") as log:
                     log.seek(size)
-                    shutil.copyfileobj(log, kept)
+                    write_atomically(self.folder / KEPT_LOG, log.read(), self.secrets)
             os.truncate(file, size)
 
     @property
@@ -219,38 +214,14 @@ class Recording:
         return self.stored.read_evidence()
 
     def store_secrets(self) -> None:
-        """List the secrets that have appeared in the run's files since the last call.
-
-        A later export, in another environment, must know their values. A secret that no file has is never stored, so
-        the list adds nothing to a folder that CI uploads.
-        """
-        with self._search_lock:
-            if self._is_closed.is_set() or not any(self.secrets):
-                return
-            if (given := list(self.secrets)) != self._searched_for:  # A file may have had a secret before it was given.
-                self._searched_for = given
-                self._searched_bytes.clear()
-            leaked = set(self._leaked)
-            for name in MANIFEST, CASE, HISTORY, TIMELINE, VERDICT, PYTEST, LOG:
-                with contextlib.suppress(FileNotFoundError), (self.folder / name).open("rb") as file:
-                    file.seek(self._searched_bytes.get(name, 0))
-                    while lines := file.readlines(MIB):
-                        leaked |= self.secrets.within(b"".join(lines))
-                        self._searched_bytes[name] = file.tell() - len(lines[-1])  # That line may be unfinished.
-            if leaked != self._leaked:
-                write_atomically(self.folder / SECRETS, json.dumps(sorted(leaked)).encode())
-                self._leaked = leaked
-
-    def _keep_storing_secrets(self) -> None:
-        while not self._is_closed.wait(SECRETS_INTERVAL_S):
-            with contextlib.suppress(OSError):  # `finish` reports a lasting error.
-                self.store_secrets()
+        """List the secrets that the run's files have so far, for a report or an export of the unfinished run."""
+        self._private_files.update_list()
 
     def finish(self, results: CheckResults, digest: str | None = None) -> None:
         """Store the results, the evidence's checksums and a simulated run's event `digest`, and end the run."""
         self.end_writes()
-        write_json(self.folder / VERDICT, results)
-        self.store_secrets()
+        write_json(self.folder / VERDICT, results, self.secrets)
+        self._private_files.set_final_modes()
         ended_s = self._ended_s or time.monotonic()
         self._update_manifest(
             ended=now(),
@@ -274,7 +245,7 @@ class Recording:
 
     def _update_manifest(self, **changes: object) -> None:
         self.manifest = msgspec.structs.replace(self.manifest, **changes)
-        write_json(self.folder / MANIFEST, self.manifest)
+        write_json(self.folder / MANIFEST, self.manifest, self.secrets)
 
 
 def _new_folder(runs: Path, manifest: Manifest) -> Path:
@@ -296,19 +267,8 @@ def _new_folder(runs: Path, manifest: Manifest) -> Path:
     return parent / name
 
 
-def write_json(file: Path, value: object) -> None:
-    write_atomically(file, msgspec.json.format(msgspec.json.encode(value), indent=2) + b"\n")
-
-
-def write_atomically(file: Path, content: bytes) -> None:
-    """Replace the file atomically. Raises OSError."""
-    temporary = file.with_name(f"{file.name}.{os.getpid()}.new")
-    try:
-        temporary.unlink(missing_ok=True)  # In a run from elsewhere, it may be a link to any file.
-        temporary.write_bytes(content)
-        temporary.replace(file)
-    finally:
-        temporary.unlink(missing_ok=True)
+def write_json(file: Path, value: object, secrets: Secrets | None = None) -> None:
+    write_atomically(file, msgspec.json.format(msgspec.json.encode(value), indent=2) + b"\n", secrets)
 
 
 class RunState(StrEnum):
@@ -416,8 +376,9 @@ class StoredRun:
 
     def secrets(self) -> Secrets:
         """Return the secrets that the bench was given, and that the run's files have."""
-        file = self.folder / SECRETS
-        return Secrets(load(file, lambda data: msgspec.convert(json.loads(data), list[str])) if file.exists() else ())
+        file = self.folder / private_files.LIST
+        listed = load(file, private_files.parse_list) if file.exists() else ()
+        return Secrets(listed, paths=[str(self.folder.absolute().parent.parent)])
 
     def history_records(self) -> list[HistoryRecord]:
         """Return the lines of the history as they are stored, with each attempt of a retried write."""
@@ -657,9 +618,10 @@ def pack(run: Path, system: str, round_file: Path | None) -> dict[str, bytes]:
 
 def unpack(run: Path, files: Mapping[str, bytes]) -> None:
     """Write the result of `pack` to this folder. Raises OSError."""
+    secrets = Secrets(private_files.parse_list(files.get(private_files.LIST, b"[]")))
     for name, content in files.items():
         (run / name).parent.mkdir(parents=True, exist_ok=True)
-        (run / name).write_bytes(content)
+        write_atomically(run / name, content, secrets)
 
 
 def remove(run: Path) -> None:

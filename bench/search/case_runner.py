@@ -16,6 +16,7 @@ from bench.core.case import MAX_ENTRIES, Case, Rounds
 from bench.core.verdict import Verdict, Visibility
 from bench.core.violation import StoredViolation
 from bench.runs import store
+from bench.runs.private_files import write_atomically
 from bench.runs.reproduction import REPRODUCTION_ATTEMPTS, find_in
 from bench.runs.result import Run
 from bench.runs.runner import OnFailure, run_case
@@ -92,7 +93,7 @@ class CaseRunner:
         if self.search:
             result = result.with_ignored(self.search.ignored)
         for failure in result.by_signature()[:1]:
-            store.write_atomically(run.folder / store.CASE, (case if case.violation else failure.case).to_json())
+            write_atomically(run.folder / store.CASE, (case if case.violation else failure.case).to_json())
         return result
 
     def _attempt(self, case: Case) -> CaseResult:

@@ -21,9 +21,11 @@ import msgspec
 from bench.core.case import PlannedRound
 from bench.core.files import MAX_JSON_BYTES, read_at_most
 from bench.core.schedule import Schedule
+from bench.core.secrets import Secrets
 from bench.core.verdict import Verdict, worst
 from bench.core.violation import finding_of, is_covered
 from bench.runs import store
+from bench.runs.private_files import write_atomically
 from bench.search.case_result import CaseResult
 from bench.search.cases import SearchSpace
 from bench.search.progress import CaseAttempt
@@ -253,14 +255,15 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         """Replace the stored result of this search. Raises OSError."""
         file = self.file(runs)
         file.parent.mkdir(parents=True, exist_ok=True)
+        secrets = Secrets(self.space.system.secrets)
         failures = {}
         for signature, failure in self.failures.items():
-            store.write_atomically(self.case_file(runs, signature), failure.case.to_json())
+            write_atomically(self.case_file(runs, signature), failure.case.to_json(), secrets)
             # A run is left out, because a file from elsewhere must not name a folder to which the bench then writes.
             failures[signature] = CaseResult(failure.case, failure.result, is_shrunk=failure.is_shrunk)
         failing_seeds = {signature: self.failing_seeds[signature] for signature in failures}
         stored = msgspec.structs.replace(self, failures=failures, failing_seeds=failing_seeds)
-        store.write_atomically(file, msgspec.json.encode(stored, order="deterministic") + b"\n")
+        write_atomically(file, msgspec.json.encode(stored, order="deterministic") + b"\n", secrets)
 
 
 def read(file: Path) -> SearchResult:

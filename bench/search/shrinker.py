@@ -19,6 +19,7 @@ from bench.report import terminal
 from bench.report.console import print_lines, write_report
 from bench.report.progress import duration, showing
 from bench.runs import case_file, store
+from bench.runs.private_files import write_atomically
 from bench.runs.reproduction import find_in, with_rate
 from bench.runs.result import Run
 from bench.search.case_result import CaseResult
@@ -74,7 +75,7 @@ class OtherViolations:
         failure = replace(failure, case=structs.replace(failure.case, found=None))  # That case had the first violation.
         run = failure.finished_run
         if failure.result == run.decisive:  # `shrink` and `replay` of this run then look for this violation.
-            store.write_atomically(run.folder / store.CASE, failure.case.to_json())
+            write_atomically(run.folder / store.CASE, failure.case.to_json())
         write_report(run.folder)
         found = f"{failure.result.verdict} {failure.signature}"
         print_lines(self._out, f"an attempt found another violation: {found}; see: {PROGRAM} show {run.stored.id}")
@@ -187,7 +188,7 @@ class Shrinker:
         # The run's ID then stands for the smallest case, unless it stands for a worse violation of that run.
         is_decisive = smallest.result == smallest.finished_run.decisive
         if smallest.case.violation and smallest.run is not found.run and is_decisive:
-            store.write_atomically(smallest.finished_run.folder / store.CASE, smallest.case.to_json())
+            write_atomically(smallest.finished_run.folder / store.CASE, smallest.case.to_json())
         write_report(smallest.finished_run.folder)
         return smallest, terminal.replay_command_for(_file_of(found), found.finished_run.stored.manifest)
 
@@ -199,7 +200,7 @@ class Shrinker:
 
     def _save(self, better: CaseResult) -> None:
         self._smallest = replace(better, case=better.case.shrunk_from(self._found.case))
-        store.write_atomically(_file_of(self._found), self._smallest.case.to_json())
+        write_atomically(_file_of(self._found), self._smallest.case.to_json())
 
     def _reduce(self, failed: CaseResult, limit_s: float, *, is_quick: bool) -> ShrinkProgress:
         """Save ever smaller cases until none is left or `limit_s` has passed, and return the last progress."""
@@ -323,7 +324,7 @@ def as_test_hint(failed: CaseResult) -> str:
     if failed.result == failed.finished_run.decisive:
         return terminal.as_test_line(stored.id)
     file = _file_of(failed)
-    store.write_atomically(file, failed.case.to_json())
+    write_atomically(file, failed.case.to_json())
     return terminal.as_test_line(str(terminal.relative_path(file)))
 
 

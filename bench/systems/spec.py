@@ -17,8 +17,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from pkgutil import resolve_name
 from typing import TYPE_CHECKING, Any
+from urllib.parse import unquote
 
 from bench import option_name
+from bench.core.secrets import of_settings, of_variables
 from bench.systems.files import digest_of
 from faults.errors import UserError
 
@@ -165,6 +167,12 @@ class SystemSpec:
         if added and self.source in (BUNDLED, COMMAND):
             raise UserError("cannot add to the nodes' settings: that needs a system config; name one with --system")
         return replace(self, variants=tuple((*words, *added) for words in self.variants))
+
+    @property
+    def secrets(self) -> set[str]:
+        """The secrets among the options and the additions in this name."""
+        additions = (unquote(word.partition("=")[2]) for words in self.variants for word in words)
+        return of_variables(self.options).union(*map(of_settings, additions))
 
     @property
     def definition(self) -> SystemDefinition:

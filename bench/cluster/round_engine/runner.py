@@ -240,7 +240,7 @@ class RoundRunner:
                 self._record_failure(context, failed)
                 raise failed from None
             if problem := _why_incomplete(error):
-                return problem
+                return self._backend.state.secrets.hide(problem)
             self._record_failure(context, error)
             raise
         self._stops_at_violation = False

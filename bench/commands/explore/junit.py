@@ -10,11 +10,12 @@ from typing import NamedTuple
 import click
 
 from bench import PROGRAM
+from bench.core.secrets import Secrets
 from bench.core.text.phrases import xml_safe
 from bench.core.verdict import Verdict
 from bench.report import terminal
+from bench.runs.private_files import write_atomically
 from bench.runs.result import Run
-from bench.runs.store import write_atomically
 
 JUNIT_SUITE = "explore"
 JUNIT_ELEMENTS = {
@@ -68,7 +69,7 @@ def _write(file: Path, content: bytes) -> None:
             file.write_bytes(content)
             return
         try:
-            write_atomically(file.resolve(), content)
+            write_atomically(file.resolve(), content, Secrets())
         except OSError as error:
             if error.errno not in REPLACE_ERRNOS:
                 raise

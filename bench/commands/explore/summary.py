@@ -17,13 +17,15 @@ from pathlib import Path
 from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.commands.common.cases import run_as_json
 from bench.core.coverage import Coverage
+from bench.core.secrets import Secrets
 from bench.core.verdict import CheckResult, Verdict
 from bench.core.violation import is_covered
 from bench.report import terminal
 from bench.report.brief import ROWS, brief, height
 from bench.report.page import template
 from bench.report.run_view import view_of
-from bench.runs.store import CASE, SMALLEST, write_atomically
+from bench.runs.private_files import write_atomically
+from bench.runs.store import CASE, SMALLEST
 from bench.search.explore import Search
 from bench.search.seeds import count, format_ranges
 from bench.search.shrinker import advice_if_rare, as_test_hint
@@ -226,7 +228,7 @@ class SearchReport:
         )
         file = folder / f"summary-{datetime.now(UTC):%Y%m%dT%H%M%SZ}-{os.getpid()}.html"
         folder.mkdir(parents=True, exist_ok=True)
-        write_atomically(file, page.encode())
+        write_atomically(file, page.encode(), Secrets())
         return file
 
     def _totals(self, *, is_whole: bool) -> Iterator[str]:

@@ -1,7 +1,6 @@
 """The secrets that a system config and the options in a system's name give to the nodes."""
 
 from collections.abc import Iterator
-from urllib.parse import unquote
 
 import msgspec
 
@@ -15,9 +14,7 @@ def secrets_of(system: SystemSpec, config: SystemConfig | None) -> set[str]:
 
     A shipped config is public, so it has none.
     """
-    found = secrets.of_variables(system.options)
-    for words in system.variants:
-        found.update(*(secrets.of_settings(unquote(word.partition("=")[2])) for word in words))
+    found = system.secrets
     for name, text in _named_texts("", msgspec.to_builtins(config)) if config and system.is_path else ():
         found |= secrets.of_settings(text)
         if secrets.is_secret(name, text) and not secrets.REFERENCE.search(text):

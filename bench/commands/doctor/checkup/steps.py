@@ -27,6 +27,7 @@ from bench.core.verdict import CheckResult, Verdict, by_precedence, distinct_vio
 from bench.report.terminal import advice_of
 from bench.runs import checking, store
 from bench.runs.manifest import RunKind
+from bench.runs.private_files import write_atomically
 from bench.runs.reproduction import find_in, retry, stored_violation, with_rate
 from bench.runs.result import Run
 from bench.runs.runner import open_run, run_case
@@ -126,7 +127,7 @@ def _reproduce(case: Case, found: CheckResult, runs: Path) -> Replay:
     last = attempts[-1]
     reproduced = find_in(last.results, wanted)
     kept = case.with_violation(stored_violation(reproduced or found, last.coverage))
-    store.write_atomically(last.folder / store.CASE, with_rate(kept, attempts).to_json())
+    write_atomically(last.folder / store.CASE, with_rate(kept, attempts).to_json())
     misses = attempts[:-1] if reproduced else attempts
     others = {str(signature(other)): (other, run) for run in misses for other in distinct_violations(run.results)}
     return Replay(last, reproduced, list(others.values()))

@@ -159,7 +159,8 @@ def raises(_: Evidence) -> CheckResult:
 
 
 def exceeds_its_steps(_: Evidence) -> CheckResult:
-    writes = [Call(client, "write", 1, None, 0, 1) for client in range(3)]
+    writes = [Call(client, "write", client % 2, None, 0, 1) for client in range(6)]
+    writes.append(Call(0, "read", None, 2, 2, 3))
     with mock.patch.multiple(calls, BUDGET=Budget(steps=-1), STEPS_PER_CALL=0):
         return calls.check_calls("mine", writes, register)
 

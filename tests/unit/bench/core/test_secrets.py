@@ -31,6 +31,7 @@ def test_a_variable_is_secret_by_its_name(name: str) -> None:
         ("TOKEN_TTL", "3600"),
         ("USE_TOKEN", "true"),
         ("POSTGRES_PASSWORD", "password"),
+        ("PGPASSWORD", "postgres"),
     ],
 )
 def test_other_variables_are_not(name: str, value: str) -> None:
@@ -95,6 +96,22 @@ def test_a_secret_that_is_not_utf8_is_found_in_a_decoded_log() -> None:
 
 def test_an_expression_in_a_program_is_no_secret() -> None:
     assert of_settings('token = tokens.Next()\npassword = "s3cret"', is_program=True) == {"s3cret"}
+
+
+@pytest.mark.parametrize("cut", range(3, 10))
+def test_a_secret_is_hidden_on_both_sides_of_an_ellipsis(cut: int) -> None:
+    secret = "abcabc-xyzxyz"
+    hidden = Secrets([secret]).hide_abbreviated(f"abc {secret[:cut]}...{secret[-cut:]} xyz...")
+    assert hidden == "abc REDACTED...REDACTED xyz..."
+
+
+def test_a_secret_that_names_the_project_leaves_its_paths_whole() -> None:
+    secrets = Secrets(["webshop"], paths=["/srv/webshop/runs"])
+    assert secrets.hide("/srv/webshop/app.py: db://app:webshop@db") == "/srv/webshop/app.py: db://app:REDACTED@db"
+
+
+def test_a_file_does_not_have_a_short_secret_within_a_word() -> None:
+    assert Secrets(["app"]).within(b"applied") == set()
 
 
 def test_overlapping_secrets_leave_nothing() -> None:

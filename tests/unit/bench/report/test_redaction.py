@@ -17,7 +17,7 @@ from bench.core.operations import Invoke
 from bench.core.verdict import Verdict, first_violation
 from bench.report.export import export
 from bench.report.export.redaction import Redactor
-from bench.runs import checking, store
+from bench.runs import checking, private_files, store
 from bench.runs.manifest import Manifest, RunKind
 from tests.exports import all_text
 from tests.plans import plan
@@ -149,11 +149,11 @@ def test_a_run_lists_only_the_secrets_that_its_files_have(tmp_path: Path, monkey
 
 
 def test_a_live_run_lists_a_logged_secret_before_it_ends(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(store, "SECRETS_INTERVAL_S", 0.001)
+    monkeypatch.setattr(private_files, "INTERVAL_S", 0.001)
     with store.Recording(tmp_path, Manifest(kind=RunKind.UP, name="up", backend="live", plan=plan(1))) as recording:
         recording.secrets.add(["made-up-spare"])
         (recording.folder / store.LOG).write_text("n1 0.1 INFO log: made-up-late\nn1 0.2 INFO log: ready\n")
         recording.store_secrets()
         recording.secrets.add(["made-up-late"])
-        wait_until((recording.folder / store.SECRETS).exists, "the list of secrets")
+        wait_until((recording.folder / private_files.LIST).exists, "the list of secrets")
         assert "made-up-late" in list(recording.stored.secrets())

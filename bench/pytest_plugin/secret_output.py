@@ -1,0 +1,48 @@
+"""The removal of given secrets from pytest's own reports, from which the terminal and JUnit XML take their text."""
+
+import os
+from collections.abc import Callable, Iterable
+from typing import Any
+
+import pytest
+
+from bench.core.secrets import Secrets, of_variables
+from bench.pytest_plugin.reporting import SECTION
+
+SECRETS = pytest.StashKey[set[Secrets]]()
+"""The secrets of each cluster that a test has used. The report of its teardown comes after the clusters' end."""
+
+
+def hide_secrets(item: pytest.Item, report: pytest.TestReport, of_clusters: Iterable[Secrets]) -> None:
+    """Hide secrets in the report's failure, with its source lines and variables, and in the test's captured output."""
+    item.stash.setdefault(SECRETS, set()).update(of_clusters)
+    given = of_variables(os.environ).union(*item.stash[SECRETS])
+    if not given or not (report.longrepr or report.sections):
+        return
+    paths = [path for secrets in item.stash[SECRETS] for path in secrets.paths]
+    hide = Secrets(given, paths=(str(item.config.rootpath), *paths)).hide_abbreviated
+    # The bench's own section hides what it quotes, and its commands must stay whole.
+    report.sections = [(title, text if SECTION in title.split() else hide(text)) for title, text in report.sections]
+    if hasattr(report, "wasxfail"):
+        report.wasxfail = hide(report.wasxfail)
+    if isinstance(report.longrepr, tuple):
+        file, line, reason = report.longrepr
+        report.longrepr = (file, line, hide(reason))
+    elif report.longrepr:
+        hooks = item.config.hook
+        plain = hooks.pytest_report_to_serializable(config=item.config, report=report)
+        hidden = _hidden(plain["longrepr"], hide)
+        if hidden != plain["longrepr"]:
+            copy = hooks.pytest_report_from_serializable(config=item.config, data=plain | {"longrepr": hidden})
+            report.longrepr = copy.longrepr
+
+
+def _hidden(value: Any, hide: Callable[[str], str]) -> Any:
+    """Return a serialized traceback with `hide` applied to all texts, except for paths and pytest's own tags."""
+    if isinstance(value, str):
+        return hide(value)
+    if isinstance(value, dict):
+        return {key: part if key in ("path", "type", "style") else _hidden(part, hide) for key, part in value.items()}
+    if isinstance(value, list | tuple):
+        return type(value)(_hidden(part, hide) for part in value)
+    return value
