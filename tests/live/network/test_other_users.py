@@ -8,6 +8,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 from types import SimpleNamespace
+from typing import Any
 
 import psutil
 import pytest
@@ -44,6 +45,24 @@ while True:
     else:
         with connection:
             connection.sendall(b"served" if port == connection.getpeername()[1] else b"wrong address")
+"""
+REFUSED_CLIENT = """
+import select, socket
+listener = socket.socket(socket.{family})
+listener.bind({address!r})
+listener.listen()
+listener.setblocking({style!r} != "non-blocking")
+client = socket.socket(listener.family)
+client.connect(listener.getsockname())
+client.sendall(b"refused")
+if {client!r} == "gave up":
+    client.close()
+if {style!r} != "plain":
+    select.select([listener], [], [])
+connection, peer = listener.accept()
+assert connection.getsockopt(socket.SOL_SOCKET, socket.SO_DOMAIN) == listener.family
+assert connection.getpeername() == peer
+assert connection.recv(100) == b""
 """
 
 
@@ -94,6 +113,39 @@ def exit_code_when_guarded(source: str, folder: Path) -> int | None:
         return program.exit_code
     finally:
         program.kill()
+
+
+@pytest.mark.parametrize("style", ["polling", "plain", "non-blocking"])
+@pytest.mark.parametrize("client", ["gave up", "other user"])
+def test_accept_returns_an_empty_connection_for_a_refused_one(style: str, client: str, tmp_path: Path) -> None:
+    source = REFUSED_CLIENT.format(family="AF_INET", address=(LOCALHOST, 0), style=style, client=client)
+    with as_other_user() if client == "other user" else contextlib.nullcontext():
+        assert exit_code_when_guarded(source, tmp_path) == 0
+
+
+@pytest.mark.parametrize(
+    ("family", "address"), [("AF_UNIX", ""), ("AF_INET6", ("::1", 0)), ("AF_INET6", (f"::ffff:{LOCALHOST}", 0))]
+)
+def test_the_empty_connection_has_the_family_of_the_listener(family: str, address: Any, tmp_path: Path) -> None:
+    try:
+        with socket.socket(getattr(socket, family)) as probe:
+            probe.bind(address)
+    except OSError:
+        pytest.skip("this machine lacks the address")
+    source = REFUSED_CLIENT.format(family=family, address=address, style="polling", client="other user")
+    with as_other_user():
+        assert exit_code_when_guarded(source, tmp_path) == 0
+
+
+def test_a_blocking_accept_ends_at_the_timeout_of_its_listener(tmp_path: Path) -> None:
+    source = """
+import ctypes, errno, socket, struct, sys
+listener = socket.create_server(("127.0.0.1", 0))
+listener.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("ll", 0, 50_000))
+ctypes.CDLL(None, use_errno=True).accept(listener.fileno(), None, None)
+sys.exit(ctypes.get_errno() != errno.EAGAIN)
+"""
+    assert exit_code_when_guarded(source, tmp_path) == 0
 
 
 def test_only_a_signal_interrupts_a_blocking_accept(tmp_path: Path) -> None:
