@@ -1,10 +1,15 @@
 """The clock of all deadlines, which stands still while this process is frozen and while a debugger holds something.
 
-A freeze is a period in which no thread of the process runs: after Ctrl-Z, in a paused virtual machine, or without CPU
+A freeze is a period in which the bench's threads do not run: after Ctrl-Z, in a paused virtual machine, or without CPU
 time. The monotonic clock runs on, so every deadline on it would pass, although nothing was tried meanwhile.
 
 While the process is `watched`, a thread reads the clock at every tick, and a long gap between two readings is a freeze.
 Any reading ends the gap, so a wait that wakes up before that thread already has the right time.
+
+A call of C code that keeps the GIL, such as a driver's, leaves the same gap. Such a *stall* stops the interceptor, and
+with it the nodes, so the deadlines that the bench sets for the system leave it out like any freeze (`awake_s`). But the
+user's code has spent that time, so it counts towards the limits on that code (`running_s`). A heartbeat that needs no
+GIL shows for how much of a gap the process ran.
 
 A `Hold` is a period in which a debugger has stopped a node or a test. This process runs on, and the user may send it
 requests, which must end. So the clock keeps running inside a `user_request`.
@@ -48,13 +53,19 @@ class Reading(NamedTuple):
     now_s: float
     """The monotonic time."""
     frozen_s: float
-    """The total seconds in which this process did not run."""
+    """The total seconds of freezes, including stalls."""
     held_s: float
     """The total seconds of holds."""
+    stalled_s: float
+    """The part of `frozen_s` in which a call held the GIL."""
 
     @property
     def awake_s(self) -> float:
         return self.now_s - self.frozen_s - self.held_s
+
+    @property
+    def running_s(self) -> float:
+        return self.awake_s + self.stalled_s
 
 
 @dataclass(eq=False)
@@ -87,30 +98,35 @@ class Clock:
         self.hold_listeners: list[Callable[[float], None]] = []
         """Functions that postpone other timers. They get the seconds held since their last call, from any thread."""
         self._frozen_s = 0.0
+        self._stalled_s = 0.0
         self._held_s = 0.0
         self._reported_s = 0.0
         self._watchers = 0
-        self._last_s = (0.0, 0.0)
-        """The last readings of the monotonic clock and of `host.BOOT_CLOCK`."""
+        self._heartbeat = host.Heartbeat(TICK_S)
+        self._last_s = (0.0, 0.0, 0.0)
+        """The last readings of the monotonic clock, of `host.BOOT_CLOCK` and of the heartbeat."""
         self._lock = locks.RLock()  # A signal handler may read the clock.
 
     def read(self) -> Reading:
         """Return the time, which is the same for all threads."""
         with self._lock:
-            last_s, last_boot_s = self._last_s
+            last_s, last_boot_s, last_beat_s = self._last_s
+            beat_s = self._heartbeat.read_s()
             now_s = time.monotonic()
             boot_s = time.clock_gettime(host.BOOT_CLOCK)
-            self._last_s = (now_s, boot_s)
+            self._last_s = (now_s, boot_s, beat_s)
             lasted_s = max(now_s - last_s, boot_s - last_boot_s)
             if self.current_hold:
                 self._held_s += now_s - last_s
             elif self._watchers and lasted_s > MIN_FREEZE_S:
                 since_s = min(last_s + TICK_S, now_s)
                 self._frozen_s += now_s - since_s
+                ran_s = beat_s - last_beat_s - 2 * TICK_S  # A stopped process can get a beat at each end of the gap.
+                self._stalled_s += min(max(0.0, ran_s), now_s - since_s)
                 self.periods.append(Freeze(since_s, now_s, lasted_s))
             if self.holds or self.current_hold:
                 self._track_holds(now_s)
-            return Reading(now_s, self._frozen_s, self._held_s)
+            return Reading(now_s, self._frozen_s, self._held_s, self._stalled_s)
 
     def _track_holds(self, now_s: float) -> None:
         names = [hold.name for hold in self.holds.copy() if not hold.is_abandoned]
@@ -147,6 +163,7 @@ class Clock:
     def ticking(self) -> Iterator[None]:
         """During the block, treat a long gap between `read` calls as a suspension. The block must `read` regularly."""
         with self._lock:
+            self._heartbeat.start()
             self.read()
             self._watchers += 1
         try:
@@ -154,6 +171,8 @@ class Clock:
         finally:
             with self._lock:
                 self._watchers -= 1
+                if not self._watchers:
+                    self._heartbeat.stop()
 
 
 CLOCK = Clock()
@@ -186,6 +205,21 @@ def read() -> Reading:
 def awake_s() -> float:
     """Return the monotonic time minus all freezes and holds. Use this clock for deadlines."""
     return read().awake_s
+
+
+def running_s() -> float:
+    """Return `awake_s` plus all stalls. Use this clock for a limit that the user states, or one on the user's code."""
+    return read().running_s
+
+
+def has_overrun(began: Reading, timeout_s: float) -> bool:
+    """Return whether a call since `began` has exceeded its timeout, which a held GIL can hide from a waiting thread.
+
+    False after a hold, or a freeze without a stall, because `retry_after_freeze` then allows more time.
+    """
+    now = read()
+    was_stopped = now.frozen_s > began.frozen_s and now.stalled_s == began.stalled_s
+    return now.running_s - began.running_s > timeout_s and now.held_s == began.held_s and not was_stopped
 
 
 def is_held() -> bool:

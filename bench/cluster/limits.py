@@ -29,7 +29,8 @@ class WaitTimer:
         self._clock = backend.clock
         self._delay = backend.status_delay
         self._limit_s = limit_s
-        self._since_s = self._clock.awake_s - spent_s
+        self._since_s = self._now_s - spent_s
+        self._earlier_stalls_s = self._clock.stalled_s
         self._earlier_delay_s = self._delay.total_s
         self._poll_delays_s = (0.0, 0.0)
         """The time that each of the last two polls has waited for slow statuses."""
@@ -42,8 +43,17 @@ class WaitTimer:
         return self._took_s - (self._delay.total_s - self._earlier_delay_s)
 
     @property
+    def stalled_s(self) -> float:
+        """The seconds of this wait in which a call has held the GIL. They count only against an exact limit."""
+        return self._clock.stalled_s - self._earlier_stalls_s
+
+    @property
+    def _now_s(self) -> float:
+        return self._clock.awake_s if self._limit_s is None else self._clock.running_s
+
+    @property
     def _took_s(self) -> float:
-        return self._clock.awake_s - self._since_s
+        return self._now_s - self._since_s
 
     def poll(self, condition: Callable[[], T]) -> T:
         """Return `condition()`. If it is falsy, and only slow statuses made it end after the limit, call it again."""
@@ -57,13 +67,13 @@ class WaitTimer:
         expired_s, previous_s = self._poll_delays_s
         self._delay.total_s -= expired_s
         total_s = self._delay.total_s
-        began_s = self._clock.awake_s
+        began_s = self._now_s
         try:
             return condition()
         finally:
             delay_s = self._delay.total_s - total_s
             self._poll_delays_s = (previous_s, delay_s)
-            self._poll_s = self._clock.awake_s - began_s - delay_s
+            self._poll_s = self._now_s - began_s - delay_s
 
     def raise_if_late(self, what: str, allowance_s: float = LATE_RESULT_S) -> None:
         """Raise WaitTimeoutError if the last poll alone exceeded the limit, or the wait did by over `allowance_s`."""

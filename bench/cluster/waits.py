@@ -94,6 +94,9 @@ class Waits:
         except WaitTimeoutError as error:
             if last_failure:
                 error.args = (f"{error}\n  the condition could not always be evaluated: {last_failure}",)
+            if exact_s is not None and timer.stalled_s:
+                stall = f"a call held the GIL for {timer.stalled_s:.1f} s, in which no other thread could run"
+                error.args = (f"{error}\n  {stall}",)
             raise
 
     def exact_limit_s(self, timeout_s: float | None) -> float | None:

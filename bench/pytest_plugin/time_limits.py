@@ -170,12 +170,12 @@ def _on_hold(postpone: Callable[[float], None]) -> Iterator[None]:
 @contextmanager
 def _exiting_after(seconds: float, stderr: int) -> Iterator[None]:
     """Print all stacks and exit if the block outlasts `seconds`. Unlike a thread, this timer needs no GIL."""
-    due_s = freezes.CLOCK.read().awake_s + seconds
+    due_s = freezes.CLOCK.read().running_s + seconds
     lock = locks.RLock()
     has_ended = False
 
     def start_timer(_held_s: float = 0.0) -> None:
-        left_s = max(due_s - freezes.CLOCK.read().awake_s, SIGNAL_INTERVAL_S)
+        left_s = max(due_s - freezes.CLOCK.read().running_s, SIGNAL_INTERVAL_S)
         with lock:
             if not has_ended:
                 faulthandler.dump_traceback_later(left_s, file=stderr, exit=True)

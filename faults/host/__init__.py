@@ -4,7 +4,7 @@
 bundled node on any POSIX system, such as macOS. ``BENCH_HOST=portable`` selects it on Linux too.
 
 `host.LACKS` has the reason for each mechanism that is missing. The capabilities of a cluster follow from it. `cgroups`
-reads CPU quotas on Linux.
+reads CPU quotas on Linux, and `heartbeat` tells a held GIL from a stopped process there.
 """
 
 import os

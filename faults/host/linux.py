@@ -11,7 +11,7 @@ from pathlib import Path
 
 import psutil
 
-from faults.host import cgroups, portable
+from faults.host import cgroups, heartbeat, portable
 from faults.links import Address
 from faults.network import sockets
 from faults.processes import proc, tracing
@@ -27,6 +27,7 @@ PR_SET_CHILD_SUBREAPER = 36
 LISTS_CHILDREN = Path("/proc/thread-self/children").exists()
 """Whether the kernel has CONFIG_PROC_CHILDREN. Without it, listing children scans every process."""
 
+Heartbeat = heartbeat.Heartbeat
 state = proc.state
 threads = proc.threads
 is_exiting = proc.is_exiting

@@ -56,6 +56,23 @@ class CpuMeter:
         return CpuLoad(min(1.0, per_core), per_core)
 
 
+class Heartbeat:
+    """A measure of the time in which this process runs. This one counts CPU time, so it misses a call that sleeps."""
+
+    def __init__(self, interval_s: float) -> None:
+        self.interval_s = interval_s
+
+    def start(self) -> None:
+        """Begin to measure, unless that has begun. Only the readings of one measurement can be compared."""
+
+    def stop(self) -> None:
+        """End the measurement."""
+
+    def read_s(self) -> float:
+        """Return the seconds that the process has run, since an arbitrary time."""
+        return time.process_time()
+
+
 def state(pid: int) -> str:
     try:
         return STATES.get(psutil.Process(pid).status(), proc.SLEEPING)

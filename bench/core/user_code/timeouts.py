@@ -18,7 +18,6 @@ from types import FrameType, TracebackType
 
 from faults import freezes, python_debuggers
 from faults.keep_on_failure import handled_errors
-from faults.unpatched import time
 
 SIGNAL = signal.SIGUSR2
 """Not SIGALRM, which pytest-timeout uses."""
@@ -147,8 +146,7 @@ def _main_traceback() -> TracebackType | None:
 
 class _TimedBlock:
     def __init__(self) -> None:
-        self._began = freezes.CLOCK.read()
-        self._began_cpu_s = time.process_time()
+        self._began_s = freezes.CLOCK.read().running_s
         self.is_late = False
         self.is_signal_pending = False
         self.was_interrupted = False
@@ -156,12 +154,8 @@ class _TimedBlock:
         """The call of C code that has delayed the first signal. The handler may then run on a later line."""
 
     def spent_s(self) -> float:
-        """Return the seconds used, without freezes and holds. CPU time counts, as a held GIL looks like a freeze."""
-        now = freezes.CLOCK.read()
-        awake_s = now.awake_s - self._began.awake_s
-        frozen_s = now.frozen_s - self._began.frozen_s
-        busy_s = min(time.process_time() - self._began_cpu_s, awake_s + frozen_s)
-        return max(awake_s, busy_s)
+        """Return the seconds used, without freezes and holds. A call that holds the GIL counts."""
+        return freezes.CLOCK.read().running_s - self._began_s
 
 
 class _Interrupter:
@@ -191,7 +185,8 @@ class _Interrupter:
             raise
         finally:
             self.block = None
-        if block.is_late:
+        # After a call that has held the GIL, the block can end before the watchdog runs.
+        if block.is_late or block.spent_s() > self._seconds:
             raise TimeLimitError(self._seconds).with_traceback(block.blocked_at)
 
     def on_signal(self, *_: object) -> None:

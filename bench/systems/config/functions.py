@@ -14,7 +14,7 @@ from functools import cache
 from http.client import InvalidURL
 from json import JSONDecodeError
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from bench.core.errors import UnsupportedError
 from bench.core.operations import Outcome, Request, Response
@@ -149,6 +149,14 @@ def _advice_for_module(requires: str) -> str:
     return requires or "install it with pip"
 
 
+class _Returned(NamedTuple):
+    """The result of a client function."""
+
+    value: Any
+    is_late: bool
+    """Whether it took longer than its timeout. If it held the GIL, the waiting thread could not notice that."""
+
+
 class FunctionConnection:
     """A `Connection` that sends requests by calling the user's client functions.
 
@@ -160,7 +168,7 @@ class FunctionConnection:
         self._address = address
         self._fields = fields
         self._timeout_s = timeout_s
-        self._connected: Future[Any] | None = None
+        self._connected: Future[_Returned] | None = None
         self._connection: Any = None
         """The result of `_connected`, which takes a lock to read."""
 
@@ -194,12 +202,18 @@ class FunctionConnection:
         self._connection = self._result("connect", self._connected, Outcome.FAILED)
         return self._connection
 
-    def _start(self, name: str, *arguments: object) -> Future[Any]:
+    def _start(self, name: str, *arguments: object) -> Future[_Returned]:
         function = self._client.functions[name]
         extra = {"fields": self._fields} if "fields" in self._client.parameters[name] else {}
-        return in_thread(lambda: _awaited(function(*arguments, **extra)))
 
-    def _result(self, function: str, call: Future[Any], outcome: Outcome) -> Any:
+        def call() -> _Returned:
+            began = freezes.read()
+            value = _awaited(function(*arguments, **extra))
+            return _Returned(value, freezes.has_overrun(began, self._timeout_s))
+
+        return in_thread(call)
+
+    def _result(self, function: str, call: Future[_Returned], outcome: Outcome) -> Any:
         """Return the result of a client function's `call`, or raise CallError (UserError for a bug in the function).
 
         The CallError has `outcome`, unless the exception proves that the request failed.
@@ -207,12 +221,15 @@ class FunctionConnection:
         client = self._client
         try:
             error = freezes.retry_after_freeze(lambda: call.exception(self._timeout_s))
+            is_late = error is None and call.result().is_late
         except TimeoutError:
+            is_late = True
+        if is_late:
             self.close()
             reason = f"{client.locate(function)}: {function} timed out after {self._timeout_s:g} s"
-            raise CallError(reason, outcome) from None
+            raise CallError(reason, outcome)
         if error is None:
-            return call.result()
+            return call.result().value
         reason = client.describe(error, function)
         if client.is_definite(error) and function != "connect":
             raise CallError(reason, Outcome.FAILED)
@@ -226,7 +243,7 @@ class FunctionConnection:
         self._connection = None
         connected, self._connected = self._connected, None
         if connected is not None:
-            in_thread(lambda: self._close(connected.result()))
+            in_thread(lambda: self._close(connected.result().value))
 
     def _close(self, connection: object) -> None:
         if "close" in self._client.functions:

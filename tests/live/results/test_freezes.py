@@ -1,4 +1,7 @@
-"""A correct system passes although the bench is stopped for longer than any deadline, as by Ctrl-Z."""
+"""A correct system passes although the bench is stopped for longer than any deadline, as by Ctrl-Z.
+
+A call that holds the GIL stops the bench too. It causes no outage, but counts towards a limit that the test states.
+"""
 
 import sys
 from pathlib import Path
@@ -33,5 +36,29 @@ def test_frozen(cluster):
 @pytest.mark.long
 def test_a_freeze_is_recorded_and_fails_nothing(tmp_path: Path) -> None:
     (tmp_path / "test_frozen.py").write_text(FREEZING_TEST)
+    output = run_pytest(tmp_path, "--cluster-timeout-scale", "0.5").stdout
+    assert "1 passed in" in output, output
+
+
+STALLING_TEST = """
+import ctypes
+
+import pytest
+
+from bench.core.errors import WaitTimeoutError
+
+
+def test_stalled(cluster):
+    with cluster.run_clients():
+        cluster.wait_for_writes()
+        with pytest.raises(WaitTimeoutError, match="held the GIL"):
+            cluster.wait_until(lambda: ctypes.PyDLL(None).sleep(6) == 0, "the driver returns", timeout_s=4)
+        cluster.wait_for_writes()
+"""
+
+
+@pytest.mark.long
+def test_a_held_gil_exceeds_a_stated_limit_and_is_no_outage(tmp_path: Path) -> None:
+    (tmp_path / "test_stalled.py").write_text(STALLING_TEST)
     output = run_pytest(tmp_path, "--cluster-timeout-scale", "0.5").stdout
     assert "1 passed in" in output, output

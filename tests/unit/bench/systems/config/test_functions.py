@@ -12,6 +12,7 @@ from bench.backends.live.waiting import wait_until
 from bench.core.operations import Invoke, Outcome, Request, Response
 from bench.systems.config.functions import ClientFile, FunctionConnection
 from bench.workloads.key_value.requests import Cas, Delete, Get, GetAll, Put
+from faults import freezes
 from faults.errors import UserError
 from faults.links import Address
 
@@ -104,6 +105,13 @@ def close(db, fields): pathlib.Path(fields["folder"], "closed").touch(); db.set(
     response = connect(tmp_path, source, timeout_s=1).call(Put("k", "v"))
     assert response == Response(Outcome.UNKNOWN, "client.py:6: put timed out after 1 s")
     wait_until((tmp_path / "closed").exists, "the connection is closed")
+
+
+def test_a_function_that_holds_the_gil_beyond_its_timeout_times_out(tmp_path: Path) -> None:
+    source = "def pop(db): import ctypes; ctypes.PyDLL(None).usleep(1_300_000)"
+    with freezes.watched():
+        response = connect(tmp_path, source, timeout_s=0.5).call(Invoke("pop"))
+    assert response == Response(Outcome.UNKNOWN, "client.py:6: pop timed out after 0.5 s")
 
 
 @pytest.mark.parametrize(
