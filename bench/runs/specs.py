@@ -149,6 +149,8 @@ def spec_of(
         required.settings or Settings(), profile=required.profile, timeout_scale=required.timeout_scale, disk=disk
     )
     wanted = required.nodes or (1 if definition.is_one_server else DEFAULT_NODES)
+    if wanted == 1 and not nodes and definition.nodes > 1:  # Unlike a few more nodes, a cluster is another experiment.
+        raise UserError(f"{system} cannot run alone: it needs {definition.nodes} nodes; leave out `nodes`, or use more")
     names = NodeNames.numbered(nodes or len(definition.roles) or max(wanted, definition.nodes), required.spare)
     plan = Plan(
         nodes=names.nodes,

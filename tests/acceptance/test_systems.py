@@ -14,6 +14,7 @@ from bench.scenarios import test_basics
 from bench.systems.config.definition import load
 from bench.systems.spec import SystemSpec
 from bench.workloads import supported_workloads
+from faults.errors import UserError
 from tests.acceptance import claims, everyday, postgres
 from tests.acceptance.checkout import Record, install
 from tests.acceptance.expectations import EXPECTATIONS
@@ -66,12 +67,16 @@ SCENARIOS = {
 }
 
 
-def run_version(scenario: Callable[[Cluster], None], name: str, version: str, folder: Path) -> Run:
-    """Run the scenario on that version. A system that the bench cannot install runs as the machine has it."""
+def installed(name: str, version: str) -> str:
+    """Install that version, and return its name. A system that the bench cannot install runs as the machine has it."""
     release = load(SystemSpec.parse(name)).release
     system = f"{name}@{version}" if release.installable_version else name
     install(system)
-    return run_test(scenario, folder, system=system, nodes=None, diagnose=False)
+    return system
+
+
+def run_version(scenario: Callable[[Cluster], None], name: str, version: str, folder: Path) -> Run:
+    return run_test(scenario, folder, system=installed(name, version), nodes=None, diagnose=False)
 
 
 @pytest.mark.parametrize("name", EXPECTATIONS)
@@ -178,6 +183,29 @@ def test_the_oldest_version_serves(name: str, tmp_path: Path, record_property: R
 
     record_property("result", f"{run.verdict.name} on {run.stored.manifest.version}")
     assert run.verdict is Verdict.VALID, explain(run.stored)
+
+
+def write_and_read(cluster: Cluster) -> None:
+    if cluster.supports("put"):
+        cluster.put("colour", "green")
+        assert cluster.read_newest("colour") == "green"
+
+
+@pytest.mark.parametrize("name", EXPECTATIONS)
+def test_a_system_runs_alone_or_refuses_at_once(name: str, tmp_path: Path, record_property: Record) -> None:
+    record_property("system", name)
+    record_property("scenario", "alone")
+    definition = load(SystemSpec.parse(name))
+    system = installed(name, definition.config.tested_version)
+
+    if definition.nodes > 1:
+        record_property("result", f"needs {definition.nodes} nodes")
+        with pytest.raises(UserError, match="cannot run alone"):
+            run_test(write_and_read, tmp_path, system=system, nodes=1)
+    else:
+        run = run_test(write_and_read, tmp_path, system=system, nodes=1, diagnose=False)
+        record_property("result", run.verdict.name)
+        assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
 @pytest.mark.filterwarnings("error:UNKNOWN")

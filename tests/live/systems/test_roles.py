@@ -57,7 +57,7 @@ def test_each_role_runs_its_own_command_and_only_servers_get_clients(tmp_path: P
             assert cluster.kill("witness") == "n3"
             cluster.wait_for_writes(6)
 
-    run = run_test(scenario, tmp_path / "runs", system=describe(tmp_path), nodes=1)
+    run = run_test(scenario, tmp_path / "runs", system=describe(tmp_path), nodes=2)
     assert run.verdict is Verdict.VALID, explain(run.stored)
     assert {operation.node for operation in run.stored.evidence().history} == {"n1", "n2"}
     assert (run.folder / "nodes/n2/peers").read_text() == "server n3/127.0.0.1 n1\nn2 server\nserver\nwitness"
@@ -156,7 +156,7 @@ def test_a_power_loss_needs_data_in_one_role(data: str, verdict: Verdict, tmp_pa
         clients = false
         command = "{{python}} -S -m http.server -b 127.0.0.1 {{client.port}}"
     """
-    run = run_test(scenario, tmp_path / "runs", system=describe(tmp_path, config), nodes=1)
+    run = run_test(scenario, tmp_path / "runs", system=describe(tmp_path, config), nodes=2)
     assert run.verdict is verdict, explain(run.stored)
     assert ("n3 had no file" if verdict is Verdict.VALID else "found no file") in str(run.stored.results())
 

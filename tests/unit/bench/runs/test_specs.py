@@ -78,3 +78,8 @@ def test_timeouts_in_the_settings_replace_those_of_the_profile() -> None:
 def test_impossible_requirements_are_refused(wrong: dict[str, Any], message: str) -> None:
     with pytest.raises(UserError, match=message):
         Requirements(**{"name": "test", "nodes": 3, **wrong})
+
+
+def test_a_system_that_cannot_run_alone_refuses_one_node_at_once() -> None:
+    with pytest.raises(UserError, match="nats cannot run alone: it needs 2 nodes"):
+        spec_of(Requirements(name="alone", nodes=1), RunKind.TEST, system=SystemSpec.parse("nats"))
