@@ -14,7 +14,7 @@ from bench.commands.common.options import refuse
 from bench.core.verdict import Verdict
 from bench.report import drawing, generated_test, page, terminal
 from bench.report.console import VERDICT_COLOURS, console, print_lines
-from bench.report.export import ISSUE, export
+from bench.report.export import ISSUE, SUSPECTS_OPTION, export
 from bench.runs import store
 from bench.runs.folders import runs_path
 from bench.runs.outcomes import INTERRUPTED
@@ -64,10 +64,22 @@ def runs_command(keep: int | None) -> None:
 )
 @click.option("--with-logs", is_flag=True, help="Add the nodes' whole logs to the export.")
 @click.option(
+    SUSPECTS_OPTION,
+    "with_suspects",
+    is_flag=True,
+    help="Add the files that still have a secret's name beside a literal. Read them before you send the export.",
+)
+@click.option(
     "--as-test", is_flag=True, help="Print a case, or a run of `up`, `explore` or `doctor`, as a pytest test."
 )
 def show_command(
-    name: str, in_browser: bool, svg: Path | None, folder: Path | None, with_logs: bool, as_test: bool
+    name: str,
+    in_browser: bool,
+    svg: Path | None,
+    folder: Path | None,
+    with_logs: bool,
+    with_suspects: bool,
+    as_test: bool,
 ) -> None:
     """Show a run's check results, the log lines that explain them, and its timeline.
 
@@ -75,7 +87,7 @@ def show_command(
     """
     out = console()
     if folder is None:
-        refuse("needs --export FOLDER; add that, or leave it out", "--with-logs")
+        refuse("needs --export FOLDER; add that, or leave it out", "--with-logs", SUSPECTS_OPTION)
     if as_test:
         refuse("conflicts with --as-test; use one of them", "--open", "--svg", "--export")
         _print_test(name)
@@ -84,7 +96,7 @@ def show_command(
     if folder is not None:
         refuse("conflicts with --export; use one of them", "--open", "--svg")
         with out.status("exporting"):
-            lines = export(run, folder, with_logs=with_logs)
+            lines = export(run, folder, with_logs=with_logs, with_suspects=with_suspects)
         print_lines(out, "\n  ".join([f"written to {folder}", *lines]))
         unknown = "the bench cannot recognize every secret that it was not given"
         logs = f" and {folder / store.LOG}" if with_logs else ", which has every exported log line"

@@ -11,7 +11,6 @@ import shutil
 import sys
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from functools import cache
 from pathlib import Path
 from subprocess import DEVNULL, PIPE, Popen, TimeoutExpired  # A test may have mocked that module's names.
 
@@ -21,7 +20,7 @@ from bench.core.evidence import Evidence
 from bench.core.timeline import ApplicationStarted
 from bench.core.user_code.tracebacks import is_project_file
 from bench.runs.manifest import Manifest
-from bench.systems.files import digest_of
+from bench.systems.files import digest_of, file_digest
 
 GIT_TIMEOUT_S = 10.0
 READ_ONLY = ("--no-optional-locks", "-c", "diff.autoRefreshIndex=false", "-c", "core.fsmonitor=false")
@@ -91,7 +90,7 @@ def build_of(project: Project, manifest: Manifest, evidence: Evidence) -> Build:
         files = [file for version in system.versions for file in version.definition.files()]
     folder = project.folder
     inside = (file for file in module_files() if file.startswith(f"{folder}{os.sep}") and is_project_file(file))
-    modules = {os.path.relpath(file, folder): _digest(Path(file)) for file in inside}
+    modules = {os.path.relpath(file, folder): file_digest(Path(file)) for file in inside}
     return Build(
         commit=project.commit,
         changes=project.changes,
@@ -133,18 +132,5 @@ def _by_name(files: Iterable[Path]) -> dict[str, str]:
     """Map each file's name, without its folder, to a hash. A program may be built in another folder each time."""
     digests = defaultdict(list)
     for file in dict.fromkeys(files):
-        digests[file.name].append(_digest(file))
+        digests[file.name].append(file_digest(file))
     return {name: "+".join(parts) for name, parts in digests.items()}
-
-
-def _digest(file: Path) -> str:
-    try:
-        status = file.stat()
-        return _cached_digest(file.absolute(), status.st_ctime_ns, status.st_size)
-    except OSError:
-        return "unreadable"
-
-
-@cache
-def _cached_digest(file: Path, changed_ns: int, size: int) -> str:
-    return digest_of([file])

@@ -67,6 +67,8 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     """The name of the test, the case or the cluster."""
     file: str | None = None
     """The user's file that defines rounds of the case."""
+    sources: dict[str, str] | None = None
+    """A hash of each file of the system config and the rounds at the start (`bench.runs.sources`), if recorded."""
     command: str | None = None
     """The command that repeats a run of the pytest plugin."""
     backend: str

@@ -29,6 +29,7 @@ from bench.core.violation import Precondition
 from bench.core.workload import Workload
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.round_files import check_unsupported, known_rounds
+from bench.runs.sources import digests
 from bench.scenarios.rounds import MEASURING_ROUNDS, Round
 from bench.scenarios.steps.calls import run_steps
 from bench.systems.protocol import SystemDefinition
@@ -197,6 +198,7 @@ def _new_spec(
         version=definition.find_version(),
         guarantees=dict(definition.guarantees),
         expected=definition.expected,
+        sources=digests(manifest),
         system_timeout_scale=definition.timeout_scale or 1.0,
     )
     limit_s = LIMIT_S * manifest.plan.settings.wait_factor

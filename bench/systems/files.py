@@ -4,6 +4,7 @@ import hashlib
 import os
 import re
 from collections.abc import Iterable
+from functools import cache
 from pathlib import Path
 
 SOURCES = (".toml", ".py", ".sh")
@@ -32,6 +33,20 @@ def digest_of(files: Iterable[Path], texts: Iterable[str] = ()) -> str:
         with file.open("rb") as stream:
             parts.append(hashlib.file_digest(stream, "sha256").hexdigest())
     return hashlib.blake2b(repr(parts).encode(), digest_size=8).hexdigest()
+
+
+def file_digest(file: Path) -> str:
+    """Return a digest of the file, or "unreadable". An unchanged file is read only once."""
+    try:
+        status = file.stat()
+        return _cached_digest(file.absolute(), status.st_ctime_ns, status.st_size)
+    except OSError:
+        return "unreadable"
+
+
+@cache
+def _cached_digest(file: Path, changed_ns: int, size: int) -> str:
+    return digest_of([file])
 
 
 def _possible_file_names(source: Path) -> set[str]:

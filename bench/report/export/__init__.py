@@ -3,7 +3,8 @@
     run -> `cleaned_run` -> a run in a temporary folder -> report.html, ISSUE.md, replay.sh -> the export
 
 Everything is rendered from the cleaned copy, so no text is shortened, escaped or encoded before it is cleaned.
-`redaction` chooses the placeholders, `sources` copies the system config and the rounds, and `issue` writes ISSUE.md.
+`redaction` chooses the placeholders, `sources` copies the system config and the rounds, and `literals` finds
+the copies that may still have a secret. `issue` writes ISSUE.md, `script` writes replay.sh, and `folder` stores it all.
 """
 
 import contextlib
@@ -11,114 +12,160 @@ import os
 import tempfile
 from collections.abc import Iterable, Iterator
 from pathlib import Path
+from urllib.parse import unquote
 
-from bench import PROGRAM
+from bench import FUZZER, PROGRAM
 from bench.core import secrets
 from bench.core.case import Case
 from bench.core.evidence import LogLine
 from bench.core.verdict import first_violation
 from bench.report import page, terminal
-from bench.report.export.cleaned_run import OWN, SYSTEM, RunData, own_builds
+from bench.report.export import script
+from bench.report.export.cleaned_run import RunData, own_builds
+from bench.report.export.folder import File, require_empty, write_whole
 from bench.report.export.issue import describe_replacements, issue
+from bench.report.export.literals import named_literals
 from bench.report.export.redaction import Redactor, map_texts
-from bench.report.export.sources import Source, copy_mode, read_sources
+from bench.report.export.sources import Source, copy_mode, read_sources, with_suspicions
 from bench.report.log_excerpts import node_excerpt
 from bench.report.run_view import view_of
-from bench.runs import case_file, store
+from bench.runs import store
 from bench.runs.manifest import RunKind
+from bench.runs.sources import OWN, SYSTEM, Change, changes_since, first_files
 from bench.runs.store import StoredRun
 from bench.systems.config import reading, schema
 from bench.systems.config.secrets import secrets_of
+from bench.systems.spec import NODE_ARGUMENTS, NODE_CONFIG, SystemSpec
 from faults.errors import UserError
 
 ISSUE = "ISSUE.md"
 SCRIPT = "replay.sh"
-SCRIPT_TEXT = """\
-bench="python -P -m raft_bench"
-if [ -d raft_bench ]; then export PATH="$PWD/.venv/bin:$PATH" PYTHONPATH="$PWD"  # Run from a clone.
-elif command -v raft-bench >/dev/null; then bench=raft-bench; fi
-export BENCH_RUNS="${{BENCH_RUNS:-$PWD/runs}}"  # A new run is not cleaned, so it stays out of this folder.
-cd "$(dirname "$0")" && exec $bench {arguments} "$@"
-"""
+SUSPECTS_OPTION = "--with-suspect-files"
+CHANGES_UNKNOWN = "the run has no hashes of its config and rounds, so it is not known whether a file has changed since"
 
 
-def export(run: StoredRun, folder: Path, *, with_logs: bool = False) -> list[str]:
+def export(run: StoredRun, folder: Path, *, with_logs: bool = False, with_suspects: bool = False) -> list[str]:
     """Write the export of the run into `folder`, and return display lines on its files and its replacements.
 
-    Without `with_logs`, it has only the log lines that ISSUE.md quotes. Raises OSError, and UserError if the folder is
-    not empty, or if the run cannot be read or is an export itself.
+    Without `with_logs`, it has only the log lines that ISSUE.md quotes. Without `with_suspects`, it lacks the files
+    that may still have a secret. Raises OSError, and UserError if the folder is not empty or cannot be written, or if
+    the run cannot be read or is an export itself. `folder` is then unchanged.
     """
     if run.manifest.is_export:
         raise UserError(f"cannot export {run.folder}: it is an export already; send that folder")
-    if folder.exists() and any(folder.iterdir()):
-        raise UserError(f"cannot export to {folder}: it is not empty; name a new folder")
-    run, case = _smallest(run)
-    data = RunData.read(run, case)
+    require_empty(folder)
+    data = RunData.read(run)
+    hint = _hint_at_smallest(run, dict(data.shrunk).get(store.SMALLEST))
     system = run.manifest.system.absolute()
-    why_no_replay = _why_no_replay(run, case)
+    why_no_replay = _why_no_replay(run, run.case())
     config = _config_of(run, is_needed=not why_no_replay)
-    sources = [] if why_no_replay else list(_sources_of(run))
-    private = [source for source in sources if system.is_path or not source.name.is_relative_to(SYSTEM)]
-    given = secrets.of_variables(os.environ).union(secrets_of(system, config), *map(Source.secrets, private))
-    if why_no_replay and config and system.is_path:  # These files stay out, but a node may have logged their secrets.
+    sources = []
+    if not why_no_replay:
+        sources = [source for part, file in first_files(run.manifest).items() for source in read_sources(file, part)]
+    elif config and system.is_path:  # These files stay out, but a node may have logged their secrets.
         with contextlib.suppress(OSError):
-            given.update(*map(Source.secrets, _system_sources(run)))
+            sources = list(read_sources(first_files(run.manifest)[SYSTEM], SYSTEM))
+    public = [source for source in sources if source.name.is_relative_to(SYSTEM) and not system.is_path]
+    private = [source for source in sources if source not in public]
+    given = secrets.of_variables(os.environ).union(secrets_of(system, config), *map(Source.secrets, private))
     builds = own_builds(system)
-    redactor = data.redactor(run, given, builds)
+    redactor = data.redactor(run, given.union(_literals_in_additions(system)), builds)
+
+    copies, literals = with_suspicions([source.cleaned(redactor) for source in private])
+    redactor.suspect(literals)  # A node may have logged one, or a traceback may quote its line.
+    if not with_suspects:
+        copies = [copy._replace(why_left_out=copy.why_left_out or copy.why_suspect) for copy in copies]
+    sources, copies = ([], []) if why_no_replay else ([*private, *public], [*copies, *public])
+    kept = [copy for copy in copies if not copy.why_left_out]
+    left_out = [copy for copy in copies if copy.why_left_out]
+    changes = {} if why_no_replay else changes_since(run.manifest)
+    warnings = [CHANGES_UNKNOWN] if changes is None else list(_describe_changes(changes, redactor))
+    gone = [redactor.clean_source(name) for name, change in (changes or {}).items() if change is Change.GONE]
+    config = _quotable(config, sources, copies, changes or {})
+    if config and system.is_path:
+        config = map_texts(config, lambda text, _: redactor.clean_source(text))
 
     data = data.cleaned(redactor)
     quoted = _quoted_lines(data)
     if not with_logs:
         data = data.with_log_lines(line for lines in quoted.values() for line in lines)
-    copies = [source.cleaned(redactor) if source in private else source for source in sources]
-    if config and system.is_path:
-        config = map_texts(config, lambda text, _: redactor.clean_source(text))
 
     with tempfile.TemporaryDirectory() as scratch:
         data.write(Path(scratch), run)
         with contextlib.chdir(scratch):  # The commands in the report are then relative to the export.
             view = view_of(store.read(Path()))
             texts = {store.REPORT: page.page(view)}
-            arguments = "" if why_no_replay else terminal.repeat_command(view.run).removeprefix(PROGRAM).strip()
-            if arguments:
-                texts[SCRIPT] = SCRIPT_TEXT.format(arguments=arguments)
+            replay = script.Replay() if why_no_replay else script.replay_of(data)
+            if replay.arguments:
+                texts[SCRIPT] = script.text(replay, [*(str(copy.name) for copy in left_out), *gone, *builds.values()])
             files = {file: file.read_bytes() for file in sorted(Path().rglob("*")) if file.is_file()}
-            kept = [source for source in copies if not source.why_left_out]
             replaced = _replacements(redactor, [*files.values(), *(source.content for source in kept)])
             texts[ISSUE] = issue(
                 view,
                 quoted,
-                config if arguments else None,
-                next((source.content for source in kept if source.name.is_relative_to(OWN)), b""),
-                arguments=arguments,
+                config,
+                _first_content(OWN, copies),
+                **replay._asdict(),
                 builds=list(builds.values()),
-                left_out=[source for source in copies if source.why_left_out],
+                changes=warnings,
+                is_config_known=changes is not None,
+                left_out=left_out,
+                suspects=[copy for copy in kept if copy.why_suspect],
                 replaced=replaced,
                 with_logs=with_logs,
             )
     files |= {Path(name): text.encode() for name, text in texts.items()}
     mode = copy_mode(run.folder / store.HISTORY, run.folder) & 0o666
-    for name, content in files.items():
-        _create(folder / name, content, mode)
-    for source in kept:
-        _create(folder / source.name, source.content, source.mode)
+    own = [File(name, content, mode) for name, content in files.items()]
+    write_whole(folder, [*own, *(File(copy.name, copy.content, copy.mode) for copy in kept)])
 
     lines = [", ".join(dict.fromkeys(name.parts[0] for name in files))]
     lines += map(_describe_copy, sources, copies)
     lines += [f"replaced by {line}" for line in replaced]
-    return [*lines, f"no {SCRIPT}, because {why_no_replay}"] if why_no_replay else lines
+    lines += warnings
+    if any(copy.why_left_out == copy.why_suspect for copy in left_out):
+        lines.append(f"the replay may need the files that are left out; {SUSPECTS_OPTION} adds those with a literal")
+    return [*lines, *hint, f"no {SCRIPT}, because {why_no_replay}"] if why_no_replay else [*lines, *hint]
 
 
-def _smallest(run: StoredRun) -> tuple[StoredRun, Case | None]:
-    """Return the run and case to export: the shrunk case if there is one, preferably with a run in which it failed."""
-    if not (run.folder / store.SMALLEST).exists():
-        return run, run.case()
-    smallest = case_file.read(run.folder / store.SMALLEST)
+def _hint_at_smallest(run: StoredRun, smallest: Case | None) -> list[str]:
+    """Return a line that names a run in which the run's smallest case has failed, if there is another one."""
+    if smallest is None:
+        return []
     for other in (run, *store.runs_in(run.folder.resolve().parent.parent).runs):
-        case = other.case() if other.manifest.verdict is run.manifest.verdict else None
-        if case and case.repeated(1).with_violation(None) == smallest.repeated(1).with_violation(None):
-            return other, smallest
-    return run, smallest
+        with contextlib.suppress(UserError):  # Another run's damage is no reason to refuse this one.
+            case = other.case() if other.manifest.verdict is run.manifest.verdict else None
+            if case and case.repeated(1).with_violation(None) == smallest.repeated(1).with_violation(None):
+                return [] if other is run else [f"for the shorter evidence of {store.SMALLEST}, export {other.id}"]
+    return []
+
+
+def _literals_in_additions(system: SystemSpec) -> Iterator[str]:
+    """Yield the named literals in the arguments and config lines of the system's name, which cannot be left out."""
+    for word in (word for words in system.variants for word in words):
+        if word.startswith((NODE_ARGUMENTS, NODE_CONFIG)):
+            addition = unquote(word.partition("=")[2]).encode(errors="replace")
+            yield from (literal.value for literal in named_literals(addition, ""))
+
+
+def _quotable(
+    config: schema.SystemConfig | None, sources: list[Source], copies: list[Source], changes: dict[str, Change]
+) -> schema.SystemConfig | None:
+    """Return the config if ISSUE.md may quote it: its file is quotable, and has not changed since the run."""
+    for source, copy in zip(sources, copies, strict=True):
+        if source.name.is_relative_to(SYSTEM):
+            return config if copy.is_quotable and str(source.name) not in changes else None
+    return None
+
+
+def _first_content(part: Path, copies: Iterable[Source]) -> bytes:
+    first = next((copy for copy in copies if copy.name.is_relative_to(part)), None)
+    return first.content if first and first.is_quotable else b""
+
+
+def _describe_changes(changes: dict[str, Change], redactor: Redactor) -> Iterator[str]:
+    for name, change in changes.items():
+        yield f"`{redactor.clean_source(name)}` {change}"
 
 
 def _why_no_replay(run: StoredRun, case: Case | None) -> str:
@@ -132,6 +179,8 @@ def _why_no_replay(run: StoredRun, case: Case | None) -> str:
     if case and case.applications:
         as_test = f"{PROGRAM} show {run.id} --as-test"
         return f"a replay cannot start the application {case.applications[0]}; add the test from: {as_test}"
+    if manifest.has_invariants:
+        return f"only the fuzzer checks its invariants; in a clone, run: {FUZZER} FOLDER/{store.CASE}"
     if manifest.kind is RunKind.TEST and manifest.command:
         return "the test is not in the folder; in a project that has it, run: pytest --cluster-replay=FOLDER"
     is_built_in_or_file = not manifest.file or (manifest.file.endswith(".py") and "/" in manifest.file)
@@ -146,17 +195,6 @@ def _config_of(run: StoredRun, *, is_needed: bool) -> schema.SystemConfig | None
     if file is None or not (is_needed or file.exists()):
         return None
     return reading.read(file.absolute())
-
-
-def _sources_of(run: StoredRun) -> Iterator[Source]:
-    if run.manifest.file:
-        yield from read_sources(Path(run.manifest.file).absolute(), OWN)
-    yield from _system_sources(run)
-
-
-def _system_sources(run: StoredRun) -> Iterator[Source]:
-    if file := run.manifest.system.config_file:
-        yield from read_sources(file.absolute(), SYSTEM)
 
 
 def _quoted_lines(data: RunData) -> dict[str, list[LogLine]]:
@@ -177,11 +215,6 @@ def _replacements(redactor: Redactor, contents: Iterable[bytes]) -> list[str]:
 def _describe_copy(source: Source, copy: Source) -> str:
     if copy.why_left_out:
         return f"{copy.name}: left out, because {copy.why_left_out}"
+    if copy.why_suspect:
+        return f"{copy.name}: read it before you send it, because {copy.why_suspect}"
     return f"{copy.name}{'' if copy == source else ': a path or a secret was replaced; try the replay'}"
-
-
-def _create(file: Path, content: bytes, mode: int) -> None:
-    """Write a new file whose permissions are at most `mode` from the start."""
-    file.parent.mkdir(parents=True, exist_ok=True)
-    with os.fdopen(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as stream:
-        stream.write(content)

@@ -19,16 +19,15 @@ from bench.core.timeline import ApplicationStarted, Logged, Record, ShutDown, Us
 from bench.core.verdict import CheckResult, combined, first_violation
 from bench.report.export.redaction import Redactor, map_texts, stored_secrets
 from bench.report.stored_log import headed_lines
-from bench.runs import checking, store
+from bench.runs import case_file, checking, store
 from bench.runs.failed_test import PytestRecord, read_record, write_record
 from bench.runs.manifest import ROOT, Manifest, RunKind
+from bench.runs.sources import OWN, SYSTEM
 from bench.runs.store import CheckResults, RunState, StoredRun
 from bench.systems.spec import COMMAND, ESCAPES, NODE_ARGUMENTS, NODE_CONFIG, SystemSpec
 from faults.errors import UserError
 from faults.unpatched import now
 
-SYSTEM = Path("system")
-OWN = Path("own")
 LEFT_OUT = "(left out)"
 BUILD_PATH = re.compile("(?<=[@=])/[^@,]+")
 """An absolute path in a system's name, which points to one of the user's own builds."""
@@ -39,6 +38,8 @@ class RunData(NamedTuple):
 
     manifest: Manifest
     case: Case | None
+    shrunk: tuple[tuple[str, Case], ...]
+    """The smallest case of each violation that has one, with the name of its file."""
     results: CheckResults
     history: list[HistoryRecord]
     evidence: Evidence
@@ -49,7 +50,7 @@ class RunData(NamedTuple):
     test: PytestRecord
 
     @classmethod
-    def read(cls, run: StoredRun, case: Case | None) -> "RunData":
+    def read(cls, run: StoredRun) -> "RunData":
         """Read the run. One that is still running is cut off now. Raises UserError if it cannot be read."""
         manifest = run.manifest
         is_running = run.state is RunState.RUNNING
@@ -58,9 +59,14 @@ class RunData(NamedTuple):
         if is_running and manifest.kind is RunKind.UP:
             manifest = structs.replace(manifest, ended=now(), seconds=until_s)
         headed = [(head, line) for head, line in headed_lines(run) if line.node not in evidence.applications]
+        case = run.case()
+        files = sorted(run.folder.glob(store.SMALLEST.replace(".", "*.")))
+        shrunk = ((file.name, case_file.read(file)) for file in files)
         return cls(
-            structs.replace(manifest, is_export=True),
+            # With the hash of an original, the receiver could test guesses for the secret that its copy lacks.
+            structs.replace(manifest, is_export=True, sources=None),
             None if case and case.applications else case,
+            tuple((name, smallest) for name, smallest in shrunk if not smallest.applications),
             run.results() or CheckResults(),
             [record for record in run.history_records() if record.at_s <= until_s],
             replace(evidence, history=(), timeline=tuple(map(_without_commands, evidence.timeline))),
@@ -101,7 +107,8 @@ class RunData(NamedTuple):
         return folders | {run.folder.absolute(): "the run's folder"}
 
     def cleaned(self, redactor: Redactor) -> "RunData":
-        return redactor.clean(self._replace(log_heads=[]))._replace(log_heads=self.log_heads)
+        shrunk = tuple((name, redactor.clean(case)) for name, case in self.shrunk)
+        return redactor.clean(self._replace(log_heads=[], shrunk=()))._replace(log_heads=self.log_heads, shrunk=shrunk)
 
     def with_log_lines(self, kept: Iterable[LogLine]) -> "RunData":
         """Return the data with only these lines of the log, and without the other output that no check needs."""
@@ -120,6 +127,7 @@ class RunData(NamedTuple):
     def write(self, folder: Path, original: StoredRun) -> None:
         """Write the data as a run, and check it. Raises UserError if the replacements have changed its violation."""
         copy = store.write(folder, self.manifest, self.case, self.history, self.evidence)
+        store.unpack(folder, {name: case.to_json() for name, case in self.shrunk})
         lines = (f"{head}{line.message}\n" for head, line in zip(self.log_heads, self.log, strict=True))
         (folder / store.LOG).write_text("".join(lines), encoding="utf-8")
         if self.test != PytestRecord():

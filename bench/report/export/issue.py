@@ -18,6 +18,7 @@ from bench.report import page, terminal
 from bench.report.log_excerpts import error_excerpt
 from bench.report.run_view import RunView
 from bench.runs.checking import OUTCOME
+from bench.runs.manifest import code_digest
 from bench.scenarios.rounds import ROUNDS
 from bench.systems.config.schema import SystemConfig
 from bench.systems.config.templates import fields_in, settings_fields
@@ -49,7 +50,7 @@ def issue(
         **more,
         title=manifest.system_title,
         outcome=terminal.outcome(view.run),
-        bench=__version__,
+        bench=__version__ if manifest.machine.code == code_digest() else "",
         manifest=manifest,
         case=view.case,
         steps=terminal.faults(view.case).splitlines()[1:] if view.case and view.has_steps else [],

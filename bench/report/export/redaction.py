@@ -112,7 +112,8 @@ class Redactor:
         known = {secret for secret in (*given, *self._examine(data)) if not secrets.WELL_KNOWN.fullmatch(secret)}
         self._given = {form for secret in given for form in _spellings(secret)}
         self._finder = Finder(form for secret in known for form in _spellings(secret))
-        self._edges = {secret[start : start + EDGE_CHARS] for secret in known for start in range(len(secret))}
+        self._suspects = Finder(())
+        self._edges = _edges_of(known)
         self._placeholders: dict[str, dict[str, str]] = {REDACTED: {}, FOLDER: {}}
         self._cleaned: dict[str, str] = {}
 
@@ -131,6 +132,12 @@ class Redactor:
         map_texts(data, note)
         return set().union(*map(_found_by_patterns, filter(_may_have_label, texts)))
 
+    def suspect(self, values: Collection[str]) -> None:
+        """Make `clean` replace these values too. `clean_source` keeps them: a wrong guess would break a program."""
+        self._suspects = Finder(form for value in values for form in _spellings(value))
+        self._edges |= _edges_of(values)
+        self._cleaned.clear()
+
     def clean(self, value: T) -> T:
         """Return a text, or a record with all its texts, without secrets and local folders."""
         return map_texts(value, self._clean_text)
@@ -143,7 +150,8 @@ class Redactor:
         is_excerpt = field == "details"  # Pytest's comparison of two values begins in their middle.
         cleaned = None if is_excerpt else self._cleaned.get(text)
         if cleaned is None:
-            hidden = [*self._finder.spans(text), *self._pieces(text, is_excerpt), *_labelled_spans(text)]
+            hidden = [*self._finder.spans(text), *self._suspects.spans(text)]
+            hidden += [*self._pieces(text, is_excerpt), *_labelled_spans(text)]
             cleaned = self._replace(text, hidden, self._folder_spans(text))
             if not is_excerpt:
                 self._cleaned[text] = cleaned
@@ -202,6 +210,10 @@ class Redactor:
                     yield placeholder, "a secret variable, argument or setting"
                 else:
                     yield placeholder, "text that looks like a secret, or a piece of one"
+
+
+def _edges_of(values: Iterable[str]) -> set[str]:
+    return {value[start : start + EDGE_CHARS] for value in values for start in range(len(value))}
 
 
 def _spellings(secret: str) -> set[str]:

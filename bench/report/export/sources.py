@@ -3,17 +3,17 @@
 import os
 import re
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
 from bench.core import secrets
+from bench.report.export.literals import named_literals, programs
+from bench.report.export.literals.values import Literal, looks_random
 from bench.report.export.redaction import PATH_START, PRIVATE_KEY, Redactor
 from bench.systems.files import with_referenced_files
 
 OTHER_READERS = stat.S_IRGRP | stat.S_IROTH
-PROGRAM_SUFFIXES = {".py", ".go", ".js", ".mjs", ".ts", ".java", ".rb", ".rs", ".lua", ".c", ".cpp"}
-"""The files in which an unquoted value is an expression, as in ``token = next(tokens)``."""
 
 
 class Source(NamedTuple):
@@ -27,6 +27,8 @@ class Source(NamedTuple):
     mode: int
     """The most permissions that its copy may have."""
     why_left_out: str = ""
+    why_suspect: str = ""
+    """Why its copy may still have a secret."""
 
     @property
     def text(self) -> str:
@@ -34,13 +36,22 @@ class Source(NamedTuple):
         return self.content.decode(errors="surrogateescape")
 
     @property
+    def is_quotable(self) -> bool:
+        """Whether ISSUE.md, which may become public, can quote this copy."""
+        return not (self.why_left_out or self.why_suspect)
+
+    @property
     def is_binary(self) -> bool:
         return b"\0" in self.content
 
     def secrets(self) -> frozenset[str]:
         """Return the values that the file gives to settings with a secret's name."""
-        is_program = self.name.suffix in PROGRAM_SUFFIXES
+        is_program = self.name.suffix in programs.SUFFIXES
         return frozenset() if self.is_binary else secrets.of_settings(self.text, is_program=is_program)
+
+    def literals(self) -> list[Literal]:
+        """Return the values that stand beside a secret's name, in any form."""
+        return list(named_literals(self.content, self.name.suffix))
 
     def cleaned(self, redactor: Redactor) -> "Source":
         """Return the copy without secrets. A binary file is left out instead, because a replacement would break it."""
@@ -51,6 +62,22 @@ class Source(NamedTuple):
             return copy._replace(why_left_out=self.why_left_out or "it is binary, and has a secret" * has_secret)
         relative = re.sub(rf"{PATH_START}{re.escape(str(self.folder))}(?![\w-])", ".", self.text)
         return copy._replace(content=redactor.clean_source(relative).encode(errors="surrogateescape"))
+
+
+def with_suspicions(copies: Sequence[Source]) -> tuple[list[Source], set[str]]:
+    """Return the cleaned copies with their `why_suspect`, and the literals that may be secrets."""
+    literals = [copy.literals() for copy in copies]
+    values = {literal.value for found in literals for literal in found}
+    finder = secrets.Finder(value for value in values if looks_random(value))
+    marked = []
+    for copy, found in zip(copies, literals, strict=True):
+        why = ""
+        if found:
+            why = f"line {min(found).line} has a secret's name beside a literal"
+        elif any(finder.spans(copy.text.replace("\0", ""))):
+            why = "it has a literal that stands beside a secret's name in another file"
+        marked.append(copy._replace(why_suspect=why))
+    return marked, values
 
 
 def read_sources(first: Path, part: Path) -> Iterator[Source]:

@@ -1,11 +1,14 @@
 """`show --export`: a run that has nothing of this machine, and replays on another."""
 
+import errno
 import os
+import re
 import shutil
 import subprocess
 import sys
 import webbrowser
 from pathlib import Path
+from typing import Any
 
 import msgspec
 import pytest
@@ -13,13 +16,18 @@ from click.testing import CliRunner, Result
 
 from bench.commands.main import cli
 from bench.core.case import Case, PlannedRound, Rounds
+from bench.core.verdict import CheckResult, Verdict
+from bench.report.export import export as write_export
+from bench.report.export.literals import named_literals
 from bench.report.stored_log import read_log
 from bench.runs import case_file, store
 from bench.runs.manifest import ROOT, RunKind
 from bench.runs.result import Run
 from bench.runs.runner import run_case
+from bench.runs.sources import digests
 from bench.scenarios.known_bugs import BUGS
 from bench.systems.config import reading
+from bench.systems.spec import SHIPPED
 from tests.exports import all_text
 from tests.register import DIGESTS, describe
 from tests.round_cases import FAILING, case_of, write_rounds
@@ -41,8 +49,8 @@ def export(run: Run, folder: Path, *options: str) -> Result:
 
 def as_live_run_of(run: Run, system: str) -> None:
     store.pack(run.folder, system, None)
-    manifest = run.folder / store.MANIFEST
-    manifest.write_text(manifest.read_text().replace('"simulated"', '"live"'))
+    manifest = msgspec.structs.replace(store.read(run.folder).manifest, backend="live", sources=None)
+    store.write_json(run.folder / store.MANIFEST, manifest)
 
 
 def test_paths_and_tokens_are_removed(run: Run, tmp_path: Path) -> None:
@@ -224,13 +232,167 @@ def test_a_forged_run_cannot_export_a_private_file(run: Run, tmp_path: Path) -> 
     assert "hunter2" not in all_text(tmp_path / "sent")
 
 
-def test_the_smallest_case_is_exported_with_its_own_evidence(run: Run, tmp_path: Path) -> None:
+def test_the_named_run_is_exported_with_its_smallest_case(run: Run, tmp_path: Path) -> None:
     case = case_of(FAILING, seeded_bug="ack_on_append")
     smallest = run_case(case, runs=tmp_path / "runs", backend="simulated")
     (run.folder / store.SMALLEST).write_bytes(case.repeated(4).to_json())
-    export(run, tmp_path / "sent")
-    assert rounds_of(case_file.read(tmp_path / "sent/case.json")).repeat == 4
-    assert (tmp_path / "sent/ISSUE.md").read_text().startswith(f"# {smallest.decisive.reason}")
+    results = run.stored.results()
+    assert results is not None
+    second = CheckResult("no_crash", Verdict.CRASH, "n2 exited with 7")
+    store.with_results(run.stored, msgspec.structs.replace(results, online=(*results.online, second)))
+
+    sent = tmp_path / "sent"
+    assert f"export {smallest.folder.name}" in "\n".join(write_export(run.stored, sent))
+
+    issue = (sent / "ISSUE.md").read_text()
+    assert issue.startswith(f"# {run.decisive.reason}")
+    assert second.reason in issue
+    assert store.read(sent).case() == run.stored.case()
+    assert rounds_of(case_file.read(sent / store.SMALLEST)).repeat == 4
+    assert "replay smallest.json" in (sent / "replay.sh").read_text()
+
+
+@pytest.mark.parametrize(("bug", "status"), [("forget_vote", 1), ("vote_twice", 3)])
+def test_the_issue_promises_the_exit_status_of_the_replay(bug: str, status: int, tmp_path: Path) -> None:
+    export(run_case(case_file.load(BUGS[bug].case_file), runs=tmp_path / "runs", backend="simulated"), tmp_path / "a")
+    assert bench("replay", tmp_path / "a/case.json").exit_code == status
+    assert f"It exits with {status} " in (tmp_path / "a/ISSUE.md").read_text()
+
+
+def with_config(run: Run, folder: Path, files: dict[str, str]) -> Path:
+    """Write the files, and make the run one of the system config among them, mydb.toml."""
+    store.unpack(folder, {name: text.encode() for name, text in files.items()})
+    as_live_run_of(run, str(folder / "mydb.toml"))
+    return folder / "sent"
+
+
+def script_errors(sent: Path) -> str:
+    """Return what replay.sh itself complains of, with a bench that does nothing."""
+    (stub := sent.parent / "raft-bench").symlink_to(shutil.which("true") or "")
+    env = {"PATH": f"{stub.parent}:{os.defpath}"}
+    return subprocess.run(["sh", "replay.sh"], cwd=sent, env=env, capture_output=True, text=True, check=True).stderr
+
+
+SUSPECT = {
+    "mydb.toml": 'command = "mydb users.xml start.sh clean.py"',
+    "users.xml": "<user>\n<password>hunter2-xml</password></user>",
+    "start.sh": "mysql -p hunter2-xml",
+    "clean.py": 'password = os.environ["X"]',
+}
+
+
+def test_a_file_with_a_named_literal_stays_out_and_the_script_names_it(run: Run, tmp_path: Path) -> None:
+    sent = with_config(run, tmp_path, SUSPECT)
+    (run.folder / store.LOG).write_text("n1 0.0001 INFO log: trying hunter2-xml\n")
+
+    assert "system/users.xml: left out, because line 2" in export(run, sent, "--with-logs").output
+
+    assert "hunter2" not in all_text(sent)
+    assert {file.name for file in (sent / "system").iterdir()} == {"mydb.toml", "clean.py"}
+    assert "`system/users.xml` is left out" in (sent / "ISSUE.md").read_text()
+    (sent / "system/start.sh").touch()
+    assert [line.split()[1] for line in script_errors(sent).splitlines()] == ["system/users.xml"]
+
+
+def test_an_option_adds_such_files_and_asks_the_sender_to_read_them(run: Run, tmp_path: Path) -> None:
+    sent = with_config(run, tmp_path, SUSPECT)
+    assert "system/users.xml: read it before you send it" in export(run, sent, "--with-suspect-files").output
+    assert (sent / "system/users.xml").read_text() == SUSPECT["users.xml"]
+    assert script_errors(sent) == ""
+
+
+@pytest.mark.parametrize("options", [(), ("--with-suspect-files",)])
+def test_the_issue_does_not_quote_such_a_config(run: Run, tmp_path: Path, options: tuple[str, ...]) -> None:
+    sent = with_config(run, tmp_path, {"mydb.toml": 'command = "mydb sentinel auth-pass main hunter2"'})
+    assert export(run, sent, *options).exit_code == 0
+    assert "hunter2" not in (sent / "ISSUE.md").read_text()
+    assert ("hunter2" in all_text(sent)) == bool(options)
+
+
+def test_a_named_literal_in_an_added_config_line_is_replaced(run: Run, tmp_path: Path) -> None:
+    as_live_run_of(run, "redis@node-config=sentinel auth-pass main hunter2")
+    assert export(run, tmp_path / "sent").exit_code == 0
+    assert "hunter2" not in all_text(tmp_path / "sent")
+
+
+CONFIGS = [
+    *(folder / "system.toml" for folder in SHIPPED.values()),
+    *ROOT.glob("docs/tutorials/**/*.toml"),
+    *(file for file in ROOT.glob("examples/*/*.toml") if file.name != "Cargo.toml"),
+]
+
+
+@pytest.mark.parametrize("config", CONFIGS, ids=lambda config: config.parent.name)
+def test_no_file_of_a_shipped_system_a_tutorial_or_an_example_is_suspect(config: Path) -> None:
+    files = (file for file in config.parent.iterdir() if file.is_file())
+    assert [(file.name, *found) for file in files for found in named_literals(file.read_bytes(), file.suffix)] == []
+
+
+def test_the_files_that_have_changed_since_the_run_are_named(run: Run, tmp_path: Path) -> None:
+    files = {
+        "mydb.toml": 'command = "mydb a.conf b.conf c.conf same.conf"',
+        "a.conf": "",
+        "b.conf": "",
+        "same.conf": "",
+    }
+    sent = with_config(run, tmp_path, files)
+    manifest = store.read(run.folder).manifest
+    store.write_json(run.folder / store.MANIFEST, msgspec.structs.replace(manifest, sources=digests(manifest)))
+    assert "changed" not in "".join(write_export(store.read(run.folder), tmp_path / "unchanged"))
+    assert "Nodes start as follows" in (tmp_path / "unchanged/ISSUE.md").read_text()
+
+    (tmp_path / "mydb.toml").write_text('command = "mydb a.conf b.conf c.conf same.conf --edited"')
+    (tmp_path / "b.conf").rename(tmp_path / "c.conf")
+    printed = "\n".join(write_export(store.read(run.folder), sent))
+
+    for text in printed, (sent / "ISSUE.md").read_text():
+        assert re.findall(r"`system/(\S+)` (has changed|was not|was among)", text) == [
+            ("mydb.toml", "has changed"),
+            ("c.conf", "was not"),
+            ("b.conf", "was among"),
+        ]
+        assert "--edited" not in text
+    assert "system/b.conf is missing" in script_errors(sent)
+    assert store.read(sent).manifest.sources is None
+
+
+def test_a_run_records_the_hashes_of_its_rounds(tmp_path: Path) -> None:
+    file = write_rounds(tmp_path)
+    case = case_of(FAILING, seeded_bug="ack_on_append")
+    run = run_case(case, runs=tmp_path / "runs", backend="simulated", round_file=file)
+    store.pack(run.folder, "konsul", file := file.rename(tmp_path / "at_home.py"))  # As a Dask worker does.
+    assert "`own/" not in export(run, tmp_path / "unchanged").output
+    file.write_text(f"{file.read_text()}\n# edited")
+    assert f"`own/{file.name}` has changed" in export(run, tmp_path / "sent").output
+
+
+def test_a_run_without_hashes_says_that_a_change_is_not_known(run: Run, tmp_path: Path) -> None:
+    sent = with_config(run, tmp_path, {"mydb.toml": 'command = "mydb"'})
+    export(run, sent)
+    assert "not known whether a file has changed" in (sent / "ISSUE.md").read_text()
+    assert "as it is now, nodes start" in (sent / "ISSUE.md").read_text()
+
+
+@pytest.mark.parametrize("exists", [False, True])
+def test_a_failed_export_leaves_nothing_and_can_be_repeated(
+    run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, exists: bool
+) -> None:
+    sent = tmp_path / "out/sent"
+    (sent if exists else sent.parent).mkdir(parents=True)
+    os_open = os.open
+
+    def open_until_full(path: Path, *arguments: Any, **options: Any) -> int:
+        if str(path).endswith("ISSUE.md"):
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        return os_open(path, *arguments, **options)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "open", open_until_full)
+        assert f"cannot export to {sent}: No space left" in export(run, sent).stderr
+    assert list(sent.parent.rglob("*")) == ([sent] if exists else [])
+    assert export(run, sent).exit_code == 0
+    assert bench("check", sent).exit_code == 1
+    assert not list(sent.parent.rglob(".*"))
 
 
 @pytest.mark.long
