@@ -203,12 +203,26 @@ def absences(node: str, evidence: Evidence) -> Iterator[tuple[float, float]]:
     """Yield the intervals in which the node is removed, and another node has reported a configuration without it.
 
     The response to the request is not enough: some systems acknowledge it and stop the node, but keep it as a voter.
+
+    Nor does a failed join prove that the node is still absent. A join can have several steps, such as adding a learner
+    and promoting it, and can fail after the first. So a failed join ends the interval if a node that had dropped this
+    one lists it again afterwards. A node that still lists it only lags behind.
     """
-    for since_s, until_s in Membership.of(evidence).removals(node):
+    membership = Membership.of(evidence)
+    for since_s, until_s in membership.removals(node):
         others = (members for members in evidence.derive(_configurations) if members.node != node)
-        reported_s = (members.at_s for members in others if node not in members.voters | members.others)
-        if later_s := [at_s for at_s in reported_s if since_s <= at_s < until_s]:
-            yield min(later_s), until_s
+        reports = [members for members in others if since_s <= members.at_s < until_s]
+        dropped_s: dict[str, float] = {}
+        ended_s = until_s
+        for report in sorted(reports, key=lambda report: report.at_s):
+            if node not in report.voters | report.others:
+                dropped_s.setdefault(report.node, report.at_s)
+            elif report.node in dropped_s and (join_s := membership.last_join_s(node, report.at_s)) >= since_s:
+                ended_s = join_s
+                break
+        began_s = min(dropped_s.values(), default=math.inf)
+        if began_s < ended_s:
+            yield began_s, ended_s
 
 
 def _absence_changes(evidence: Evidence) -> Iterator[AbsenceChange]:

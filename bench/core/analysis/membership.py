@@ -141,14 +141,18 @@ class Membership(dict[str, MemberState]):
         return any(leave.invoked_s <= at_s and leave.completed_s > joined_s for leave in leaves)
 
     def removals(self, node: str) -> Iterator[tuple[float, float]]:
-        """Yield the time from each request that has removed the node until the next request to add it, or infinity."""
-        joins = self._sent(node, Join)
+        """Yield the time from each request that has removed the node until the next join that did not fail, or inf."""
+        joins = [join for join in self._sent(node, Join) if join.outcome is not Outcome.FAILED]
         for leave in self._sent(node, Leave):
             later_s = (join.invoked_s for join in joins if join.completed_s >= leave.invoked_s)
             until_s = min(later_s, default=math.inf)
             is_confirmed = leave.ok or (leave.outcome is Outcome.UNKNOWN and self.get(node) is MemberState.REMOVED)
             if is_confirmed and leave.completed_s < until_s:
                 yield leave.invoked_s, until_s
+
+    def last_join_s(self, node: str, until_s: float) -> float:
+        """Return when the last request to add the node by `until_s` was sent, even if it failed, or minus infinity."""
+        return max((join.invoked_s for join in self._sent(node, Join) if join.invoked_s <= until_s), default=-math.inf)
 
     def was_removed(self, node: str, at_s: float) -> bool:
         """Return whether the evidence of the whole run confirms that the node was not a member at this time."""

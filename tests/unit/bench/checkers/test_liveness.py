@@ -720,6 +720,9 @@ def test_only_a_request_changes_the_members_of_which_a_majority_must_serve(
         pytest.param(
             [operation(0.5, Leave("n4"), OK), operation(1.2, Join("n4"), LOST)], 0.8, Verdict.SKIPPED, id="perhaps back"
         ),
+        pytest.param(
+            [operation(0.5, Leave("n4"), OK), operation(1.2, Join("n4"), REFUSED)], 0.8, Verdict.OUTAGE, id="not back"
+        ),
         pytest.param([operation(0.5, Leave("n4"), OK)], 0.1, Verdict.SKIPPED, id="the others' configuration is older"),
     ],
 )

@@ -102,6 +102,7 @@ def test_views_may_differ_during_a_fault() -> None:
 REMOVAL = Operation(0, "n1", Leave("n4"), Response(Outcome.OK), 2, 3)
 LOST_REMOVAL = Operation(0, "n1", Leave("n4"), Response(Outcome.UNKNOWN), 2, 3)
 REFUSED_JOIN = Operation(0, "n1", Join("n4"), Response(Outcome.FAILED), 4, 5)
+LOST_JOIN = Operation(0, "n1", Join("n4"), Response(Outcome.UNKNOWN), 4, 5)
 
 
 @pytest.mark.parametrize(
@@ -111,7 +112,8 @@ REFUSED_JOIN = Operation(0, "n1", Join("n4"), Response(Outcome.FAILED), 4, 5)
         pytest.param((LOST_REMOVAL,), NODES, [Verdict.OUTAGE], id="removed without a response"),
         pytest.param((), NODES, [], id="only omitted"),
         pytest.param((REMOVAL,), (*NODES, "n4"), [], id="still a voter"),
-        pytest.param((REMOVAL, REFUSED_JOIN), NODES, [], id="asked to return"),
+        pytest.param((REMOVAL, REFUSED_JOIN), NODES, [Verdict.OUTAGE], id="refused to return"),
+        pytest.param((REMOVAL, LOST_JOIN), NODES, [], id="perhaps back"),
     ],
 )
 def test_a_node_that_stays_down_is_a_fault_unless_it_is_removed(
@@ -119,6 +121,20 @@ def test_a_node_that_stays_down_is_a_fault_unless_it_is_removed(
 ) -> None:
     kill = Started(0, "n4"), *active(Kill("n4"), 1), Killed(1, "n4")
     assert verdicts(*kill, Status(3, "n1", 3, "Leader", 1, voters=voters), history=history) == expected
+
+
+@pytest.mark.parametrize(
+    ("report", "expected"),
+    [
+        pytest.param(Status(6, "n1", 6, "Leader", 1, voters=(*NODES, "n4")), [], id="a voter again"),
+        pytest.param(Status(6, "n1", 6, "Leader", 1, voters=NODES, learners=("n4",)), [], id="a learner"),
+        pytest.param(Status(6, "n2", 6, "Follower", 1, voters=(*NODES, "n4")), [Verdict.OUTAGE], id="a follower lags"),
+    ],
+)
+def test_a_failed_join_ends_a_removal_if_the_node_is_listed_again(report: Status, expected: list[Verdict]) -> None:
+    kill = Started(0, "n4"), *active(Kill("n4"), 1), Killed(1, "n4")
+    dropped = Status(3, "n1", 3, "Leader", 1, voters=NODES)
+    assert verdicts(*kill, dropped, report, history=(REMOVAL, REFUSED_JOIN)) == expected
 
 
 def test_an_idle_store_need_not_agree() -> None:
