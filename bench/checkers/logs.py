@@ -118,7 +118,7 @@ class LogPatterns(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
         Colour codes and the escapes of JSON and logfmt do not prevent a match.
         """
-        text = _plain(line)
+        text = plain(line)
         panics = self.invalid
         others = tuple(expected)
         if any(map(text.lower().__contains__, KEYWORDS)):
@@ -133,7 +133,7 @@ class LogPatterns(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     def candidates(self, lines: Sequence[str], expected: Sequence[str] = ()) -> list[str]:
         """Return the lines that `search` may match, in order. This is far faster than a search of each line."""
-        texts = list(map(_plain, lines)) if _has_escapes("".join(lines)) else lines
+        texts = list(map(plain, lines)) if _has_escapes("".join(lines)) else lines
         positions = set(positions_with(KEYWORDS, texts))
         for pattern in map(re.compile, (*self.invalid, *expected)):
             positions.update(compress(count(), map(pattern.search, lines)))
@@ -202,6 +202,11 @@ def error_pattern(line: str) -> str:
     return _pattern_of(text)
 
 
+def exception_pattern(line: str) -> str:
+    """Return a regular expression for an exception's class and message, on any node and in any run."""
+    return literal_pattern(UUID.sub("0", PATH.sub("0", line))[:MAX_PATTERN_CHARS])
+
+
 def _pattern_of(text: str) -> str:
     """Return a regular expression for the start of a log message, with a wildcard for each number or UUID."""
     text = UUID.sub("0", text)
@@ -231,7 +236,8 @@ def _has_escapes(text: str) -> bool:
     return "\x1b" in text or "\\" in text
 
 
-def _plain(line: str) -> str:
+def plain(line: str) -> str:
+    """Return a log line without colours, and with the escapes of JSON and logfmt resolved."""
     return _unescaped(COLOUR.sub("", line)) if _has_escapes(line) else line
 
 

@@ -272,7 +272,7 @@ def _node_notes(result: CheckResult, evidence: Evidence, since_s: float, at_s: f
     damaged = {str(period.target) for period in begun if period.facts.damages_files}
     if damaged:
         yield f"the bench had damaged the files of {listed(sorted(damaged))}; Raft assumes that synced data survives"
-    lines = [logged for logged in evidence.records(Logged) if not logged.panic]
+    lines = [logged for logged in evidence.records(Logged) if not (logged.panic or logged.is_survived_exception)]
     for records in (lines, list(evidence.records(Evicted)), list(evidence.records(PortTaken))):
         earlier = [record for record in records if since_s <= record.at_s <= at_s]
         own = [record for record in earlier if record.node in result.nodes]

@@ -524,13 +524,15 @@ class Converged(Record, frozen=True):
 
 
 class Logged(NodeRecord, frozen=True):
-    """A node's log line that reports a panic or corruption, or matches an `expected` pattern."""
+    """A node's log line that reports a panic or corruption, names an exception, or matches an `expected` pattern."""
 
     line: str
     panic: str = ""
     """For a panic, a failed assertion or a sanitizer's report: a regular expression for its message."""
     matches: tuple[str, ...] = ()
     """The patterns of `expected` that the whole line matches."""
+    is_survived_exception: bool = False
+    """Whether the line is a Python exception that is no crash, because it was caught or is a connection's error."""
 
     @property
     def phrase(self) -> str:

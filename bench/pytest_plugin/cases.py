@@ -244,6 +244,9 @@ def _ends_test(run: Run) -> bool:
 def _report(item: pytest.Item, executed: Sequence[Run], decisive: Run, *, may_fail: bool) -> None:
     """Attach the `decisive` run to the test's report, and store or discard all. For `may_fail`, see `runs.report`."""
     reporting.attach_waivers(item, count_waivers(result for run in executed for result in run.results))
+    for run in executed:
+        if run.stored.manifest.backend == "live":
+            reporting.attach_exceptions(item, reporting.survived_exceptions(run.stored.evidence().timeline))
     try:
         runs.report(item, decisive, decisive.stored.evidence, may_fail=may_fail)
     finally:

@@ -391,6 +391,11 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
         terminalreporter.line("\n".join(sorted(waivers)))
     for note in sorted({value for _, name, value in properties if name == "cluster_note"}):
         terminalreporter.line(note, yellow=True)
+    passed = {report.nodeid for report in terminalreporter.stats.get("passed", ())}
+    if logged := [(test, value) for test, name, value in properties if name == "cluster_exception" and test in passed]:
+        from bench.pytest_plugin.reporting import exceptions_line
+
+        terminalreporter.line(exceptions_line(logged), yellow=True)
     is_xdist_worker = hasattr(terminalreporter.config, "workerinput")
     file = os.environ.get("GITHUB_STEP_SUMMARY")
     if checked and file and not is_xdist_worker:

@@ -9,9 +9,12 @@ from itertools import takewhile
 import pytest
 
 from bench.checkers.fault_coverage import EFFECT_OF_FAULT, bypass_reason
+from bench.checkers.logs import VOLATILE
+from bench.checkers.python_tracebacks import is_connection_error
 from bench.core.evidence import Evidence
 from bench.core.text import event_listing
-from bench.core.timeline import RecoveryBegan
+from bench.core.text.phrases import without_middle
+from bench.core.timeline import Logged, Record, RecoveryBegan, select
 from bench.core.verdict import CheckResult, Verdict, distinct_violations
 from bench.pytest_plugin.options import OPTIONS
 from bench.report import terminal
@@ -24,11 +27,14 @@ from bench.runs.manifest import RunKind
 from bench.runs.result import Run
 from bench.verdicts.checklist import EXCLUDED_REPLICA, NO_LOCAL_READS
 from bench.verdicts.revision import DATA_NOT_CHECKED, NO_DATA
+from faults.errors import printable
 
 SECTION = "cluster"
 """The name of the bench's part of a test's report."""
 MAX_ROWS = 200
 """The maximum number of tests in the table, because GitHub limits the size of a step summary."""
+MAX_QUOTED_EXCEPTIONS = 5
+MAX_EXCEPTION_CHARS = 120
 
 
 def replay_command(owner: pytest.Item | pytest.Module, seed: int) -> str:
@@ -95,6 +101,34 @@ def attach_events(item: pytest.Item, run: Run, evidence: Callable[[], Evidence],
 def attach_waivers(item: pytest.Item, counts: Mapping[str, int]) -> None:
     """Record in the test's properties which expected symptoms were excused, for pytest's terminal summary."""
     item.user_properties += [("cluster_waiver", line) for line in terminal.waivers(counts)]
+
+
+def attach_exceptions(item: pytest.Item, lines: Iterable[str]) -> None:
+    """Record in the test's properties the exceptions that its nodes logged without a crash, for `exceptions_line`."""
+    item.user_properties += [("cluster_exception", printable(line)) for line in dict.fromkeys(lines)]
+
+
+def survived_exceptions(timeline: Iterable[Record]) -> list[str]:
+    return [logged.line for logged in select(timeline, Logged) if logged.is_survived_exception]
+
+
+def exceptions_line(logged: Iterable[tuple[str, str]]) -> str:
+    """Return one line for pytest's summary, from pairs of a passing test and an exception that its nodes logged.
+
+    The first few exceptions appear with their message and a test, and the others only with their class. The errors of
+    connections come last, because most runs with a fault have them.
+    """
+    alike: dict[str, list[tuple[str, str]]] = {}
+    for test, line in sorted(logged, key=lambda pair: (is_connection_error(pair[1]), pair)):
+        alike.setdefault(VOLATILE.sub("#", line), []).append((test, line))
+    groups = list(alike.values())
+    phrases = []
+    for (test, line), *repeats in groups[:MAX_QUOTED_EXCEPTIONS]:
+        others = {other for other, _ in repeats} - {test}
+        tests = f"{test} and {len(others)} more" if others else test
+        phrases.append(f"{without_middle(line, MAX_EXCEPTION_CHARS)} ({tests})")
+    phrases += dict.fromkeys(line.partition(":")[0] for (_, line), *_ in groups[MAX_QUOTED_EXCEPTIONS:])
+    return f"nodes logged exceptions in passing tests: {'; '.join(phrases)}"
 
 
 def _section(view: RunView, result: CheckResult, test: str) -> list[str]:

@@ -136,6 +136,7 @@ class ClusterRun:
         self._reported = set[object]()
         """The `_identity` of each failure and UNKNOWN so far, which the stop must not repeat."""
         self._reported_waivers = Counter[str]()
+        self._reported_exceptions = 0
         self._subtest_error: BaseException | None = None
         self._tests: list[tuple[str, int]] = []
         """For a shared cluster, `PytestRecord.tests`."""
@@ -188,6 +189,7 @@ class ClusterRun:
             return
         with as_test_outcome():
             run = self._finish()
+            self._attach_exceptions(item)
             report_or_discard(self._config, run, is_cited=bool(self._reported))
             if not had_ended:
                 exit_if_terminated(self._keep_cluster, run)
@@ -273,6 +275,7 @@ class ClusterRun:
         waivers = count_waivers(run.results)
         reporting.attach_waivers(item, waivers - self._reported_waivers)
         self._reported_waivers |= waivers
+        self._attach_exceptions(item)
         may_fail = error is None or outcome.verdict is Verdict.SKIPPED
         if item is not self._owner:
             failures = sum(result.check == OUTCOME and result.verdict.is_failure for result in run.results)
@@ -283,6 +286,11 @@ class ClusterRun:
             raise UnsupportedError(outcome.reason)
         if why_skipped and error is None:
             raise UnsupportedError(why_skipped)
+
+    def _attach_exceptions(self, item: pytest.Item) -> None:
+        lines = reporting.survived_exceptions(self.cluster.backend.timeline)
+        reporting.attach_exceptions(item, lines[self._reported_exceptions :])
+        self._reported_exceptions = len(lines)
 
     def _skips_inconclusive(self, item: pytest.Item) -> bool:
         return self._skip_inconclusive

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 from itertools import chain, islice
 
 from bench.checkers.logs import CAUSE, LogPatterns, readable
+from bench.checkers.python_tracebacks import TracebackReader
 from bench.checkers.waivers import LATE_LINES_S
 from bench.core.evidence import Evidence, LogLine
 from bench.core.timeline import Started
@@ -39,7 +40,7 @@ def last_lines(lines: Iterable[LogLine]) -> list[LogLine]:
 def around_panic(lines: Iterator[LogLine], last: list[LogLine], count: int) -> list[tuple[LogLine, str]]:
     """Return up to `count` rows: the panic near the end of `lines` with its stack, or else some of the `last` lines."""
     before = LINES_BEFORE_PANIC if count >= STACK_LINES else 0
-    shown = _from_panic(lines, last[-1].at_s - PANIC_WINDOW_S, before) or _from_exception(last, before)
+    shown = _from_panic(lines, last[-1].at_s - PANIC_WINDOW_S, before, count) or _from_exception(last, before)
     if shown is None:
         rows = list(_rows(_without_library_frames(last[-LINES_WITHOUT_PANIC:])))
         of_last_line = [row for row in rows if row[0] is last[-1]]
@@ -74,14 +75,21 @@ def _without_library_frames(lines: Iterable[LogLine]) -> Iterator[LogLine]:
             yield line
 
 
-def _from_panic(lines: Iterator[LogLine], since_s: float, before: int) -> Iterable[LogLine] | None:
-    """Return the lines from `before` lines ahead of the first panic after `since_s`, or None if there is no panic."""
+def _from_panic(lines: Iterator[LogLine], since_s: float, before: int, count: int) -> Iterable[LogLine] | None:
+    """Return the lines from `before` lines ahead of the first panic after `since_s`, or None if there is no panic.
+
+    Python prints the stack above the exception, so for a dead thread, return the `count` lines that end with it.
+    """
     patterns = LogPatterns()
-    earlier: deque[LogLine] = deque(maxlen=before)
+    tracebacks = TracebackReader()
+    earlier: deque[LogLine] = deque(maxlen=STACK_LINES)
     for line in lines:
-        match = patterns.search(line.message) if line.at_s > since_s else None
-        if match and match.is_panic:
-            return chain(earlier, [line], lines)
+        if line.at_s > since_s:
+            match = patterns.search(line.message)
+            if match and match.is_panic:
+                return chain(deque(earlier, before), [line], lines)
+            if [exception for exception in tracebacks.read([line.message]) if exception.thread]:
+                return deque(_without_library_frames([*earlier, line]), count)
         earlier.append(line)
     return None
 

@@ -2,10 +2,12 @@
 
 import logging
 import re
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
-from bench.checkers.logs import LogPatterns, positions_with
+from bench.checkers.logs import MAX_SHOWN_CHARS, VOLATILE, LogPatterns, exception_pattern, positions_with
+from bench.checkers.python_tracebacks import LoggedException, TracebackReader
 from bench.core.evidence import LogLine
 from bench.core.expected import Expected
 from bench.core.timeline import Logged, Timeline
@@ -21,6 +23,8 @@ REPEAT_S = 0.1
 """A message that repeats within this time is recorded once."""
 MAX_MESSAGES = 10
 """The limit of distinct errors of one node and kind within `REPEAT_S`."""
+MAX_MESSAGES_OF_CLASS = 3
+"""The limit of distinct messages in a run for one node and class of exceptions that are no crash."""
 RECEIVED_SNAPSHOT = re.compile(
     r"\b(installed|received) (a |the |remote |leader's )*snapshot\b"
     r"|\bsnapshot from (the )?leader\b"
@@ -48,7 +52,7 @@ class MergedLog(logging.FileHandler):
 
 
 class ErrorScanner:
-    """A log scanner that records error lines, and the lines listed in `expected`, in the timeline.
+    """A log scanner that records error lines, Python's exceptions and the lines listed in `expected`, in the timeline.
 
     `hide` removes secrets from a line, before it is shortened.
     """
@@ -62,25 +66,62 @@ class ErrorScanner:
         self._expected = [entry.log for entry in expected if entry.log]
         self._recent: dict[object, dict[str, float]] = {}
         """For each node and kind of line, the times of the messages that were just recorded."""
+        self._tracebacks: dict[str, TracebackReader] = defaultdict(TracebackReader)
+        self._survived: dict[tuple[str, str], set[str]] = defaultdict(set)
+        """For each node and class of exception, the messages that were recorded although they are no crash."""
 
     def scan(self, node: str, lines: Sequence[str]) -> None:
         """Record the log lines that match an error pattern or an expected one. Repeats and floods are dropped."""
         for line in self._patterns.candidates(lines, self._expected):
             self._scan_line(node, line)
+        for exception in self._tracebacks[node].read(lines):
+            self._record_exception(node, exception)
+
+    def settle(self, node: str) -> None:
+        """Record a dead thread whose traceback further lines could have continued. Call this before a check."""
+        for exception in self._tracebacks[node].settle():
+            self._record_exception(node, exception)
+
+    def begin_process(self, node: str) -> None:
+        """Drop any traceback that the node's previous process left unfinished."""
+        self._tracebacks.pop(node, None)
 
     def _scan_line(self, node: str, line: str) -> None:
         found = self._patterns.search(line, self._expected)
-        if found is None:
-            return
-        now_s = self._timeline.clock()
-        kind = (node, found.match.re, found.expected)
-        recent = {message: at_s for message, at_s in self._recent.get(kind, {}).items() if now_s - at_s < REPEAT_S}
-        self._recent[kind] = recent
-        if found.message not in recent and len(recent) < MAX_MESSAGES:
-            recent[found.message] = now_s
+        if found and self._is_new((node, found.match.re, found.expected), found.message):
             shown = self._patterns.search(self._hide(line), self._expected) or found  # A secret may be in the match.
             panic = self._hide(shown.pattern) if found.is_panic else ""
-            self._timeline.record(Logged(now_s, node, self._hide(shown.excerpt), panic, found.expected))
+            self._timeline.record(
+                Logged(self._timeline.clock(), node, self._hide(shown.excerpt), panic, found.expected)
+            )
+
+    def _record_exception(self, node: str, exception: LoggedException) -> None:
+        now_s = self._timeline.clock()
+        shown = self._hide(exception.line)[:MAX_SHOWN_CHARS]
+        message = VOLATILE.sub("#", shown)
+        if exception.thread:
+            heading = f"Exception in thread {exception.thread}: "
+            texts = (exception.line, heading + exception.line)
+            matches = tuple(pattern for pattern in self._expected if any(re.search(pattern, text) for text in texts))
+            if self._is_new((node, LoggedException, matches), message):
+                self._timeline.record(
+                    Logged(now_s, node, self._hide(heading) + shown, exception_pattern(shown), matches)
+                )
+            return
+        recorded = self._survived[node, shown.partition(":")[0]]
+        if message not in recorded and len(recorded) < MAX_MESSAGES_OF_CLASS:
+            recorded.add(message)
+            self._timeline.record(Logged(now_s, node, shown, is_survived_exception=True))
+
+    def _is_new(self, kind: object, message: str) -> bool:
+        """Note a message, and return whether it is neither a repeat nor part of a flood of its kind."""
+        now_s = self._timeline.clock()
+        recent = {other: at_s for other, at_s in self._recent.get(kind, {}).items() if now_s - at_s < REPEAT_S}
+        self._recent[kind] = recent
+        if message in recent or len(recent) >= MAX_MESSAGES:
+            return False
+        recent[message] = now_s
+        return True
 
 
 def count_received_snapshots(lines: Sequence[str]) -> int:

@@ -11,6 +11,7 @@ import logging.handlers
 import os
 import runpy
 import sys
+import threading
 import warnings
 from collections.abc import Mapping
 from pathlib import Path
@@ -114,7 +115,16 @@ def run_module(module: str, env: dict[str, str], output: Path, zero_s: float, qu
     file = logging.FileHandler(output.with_name("node.log"))
     file.setFormatter(RunFormatter(zero_s))
     logging.getLogger().handlers[:] = [file, _DrainingQueueHandler(queue)]
+    threading.excepthook = _log_dead_thread
     # The module is preloaded on purpose, for a fast start.
     warnings.filterwarnings("ignore", ".* found in sys.modules after import of package", RuntimeWarning)
     sys.argv[:] = [module]
     runpy.run_module(module, run_name="__main__", alter_sys=True)
+
+
+def _log_dead_thread(death: threading.ExceptHookArgs) -> None:
+    """Print the traceback as usual, and also log it, because the bench searches only the log for crashes."""
+    threading.__excepthook__(death)
+    if death.exc_type is not SystemExit:
+        name = threading.current_thread().name
+        logging.getLogger("threading").critical("Exception in thread %s:", name, exc_info=death.exc_value)

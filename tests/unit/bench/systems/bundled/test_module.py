@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import logging
 from pathlib import Path
-from types import SimpleNamespace
+from types import ModuleType, SimpleNamespace
 
 import pytest
 
+from bench.checkers.python_tracebacks import LoggedException, TracebackReader
 from bench.systems.bundled.module import close_write_end, drain_log, multiprocessing_logging, run_module
 from faults.processes.managed import launch
 from faults.processes.private_multiprocessing import CONTEXT
-from tests.unit.bench.systems import aborting_node
+from tests.unit.bench.systems import aborting_node, node_with_dead_thread
 
 
 def test_log_queue_ends_when_last_writer_closes() -> None:
@@ -21,15 +22,22 @@ def test_log_queue_ends_when_last_writer_closes() -> None:
     assert drain_log(handler, 20.0)
 
 
-def test_the_last_line_of_a_node_that_aborts_arrives(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def messages_of(module: ModuleType, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> list[str]:
     handler = multiprocessing_logging.MultiProcessingHandler("probe", caplog.handler)
-
-    process = launch(run_module, (aborting_node.__name__, {}, tmp_path / "output", 0.0, handler.queue), name="probe")
+    process = launch(run_module, (module.__name__, {}, tmp_path / "output", 0.0, handler.queue), name="probe")
     close_write_end(handler.queue)
     drain_log(handler, 20.0)
     process.kill()
+    return caplog.messages
 
-    assert list(map(len, caplog.messages)) == [aborting_node.LENGTH]
+
+def test_the_last_line_of_a_node_that_aborts_arrives(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    assert list(map(len, messages_of(aborting_node, tmp_path, caplog))) == [aborting_node.LENGTH]
+
+
+def test_a_dead_thread_reaches_the_log(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    exceptions = TracebackReader().read(messages_of(node_with_dead_thread, tmp_path, caplog))
+    assert list(exceptions) == [LoggedException("IndexError: pop from empty list", "worker")]
 
 
 def test_log_queues_use_forkserver_context() -> None:
