@@ -2,7 +2,8 @@
 
 * `runner`: the lifecycle of every run. `specs` has its inputs, and `outcomes` turns its errors into results.
 * `checking`, `early_checks`: the execution of its checks, at its end and before. `result` has what they found.
-* `store`, `manifest`, `folders`: its folder on disk.
+* `store`, `manifest`, `folders`: its folder on disk. `private_files` protects its files that have a secret.
+* `sources`: the hashes of its system config and rounds.
 * `round_files`, `case_file`: the loaders of the rounds and cases that users name.
 * `scenario_replay`, `history_file`: the replay of a pytest file, and the check of a history from another tool.
 * `reproduction`: repeated attempts that decide whether a stored violation is fixed.
