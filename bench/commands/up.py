@@ -237,7 +237,7 @@ def _run(spec: RunSpec, runs: Path, options: UpOptions, on_stopped: Callable[[],
             session.end_test()
             session.end()
             on_stopped()
-            run = cluster.backend.recording.stored
+            run = store.read(session.folder)
             if stop_requests.signal_number or reason == OUTPUT_CLOSED:
                 session.skip_long_check()
             elif run.evidence_bytes > runner.QUICK_CHECK_BYTES:

@@ -14,7 +14,7 @@ from bench.core.verdict import CheckResult, Verdict
 from bench.report import stored_log
 from bench.report.log_excerpts import node_excerpt
 from bench.report.stored_log import read_log
-from bench.runs.store import LOG, SECRETS
+from bench.runs.store import LIST, LOG
 from faults.kinds import FailedFsync, Kill, Pause
 from tests import recorded_runs
 from tests.unit.bench.records import NODES, active, in_order
@@ -228,7 +228,7 @@ def test_a_large_log_is_quoted_without_being_held_in_memory(
     run = recorded_runs.crash(tmp_path)
     messages = [*(f"appended entry {index}" for index in range(40_000)), "panic: wrong password hunter2hunter2"]
     (run.folder / LOG).write_text("".join(f"n1     49.0000 INFO    log: {message}\n" for message in messages))
-    (run.folder / SECRETS).write_text('["hunter2hunter2"]')
+    (run.folder / LIST).write_text('["hunter2hunter2"]')
     tracemalloc.start()
     try:
         excerpt = node_excerpt(read_log(run), evidence(), result)
