@@ -12,6 +12,7 @@ evidence. `bench.core.verdict.Verdict` lists the results.
 * `backends`: live clusters of real processes, and simulated clusters in virtual time.
 * `scenarios`: the built-in tests and rounds, the bug corpus, and test generation.
 * `runs`: executes, checks and stores a run.
+* `replays`: repeats a stored failure, and decides whether it is fixed.
 * `report`: text and HTML reports.
 * `search`: generates random cases and shrinks the failing ones.
 * `control`: the HTTP API and web page of a running cluster.

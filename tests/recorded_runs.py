@@ -23,7 +23,7 @@ from bench.core.timeline import (
     Status,
 )
 from bench.core.verdict import Anomaly, CheckResult, Verdict, Visibility
-from bench.runs import case_file
+from bench.replays import case_file
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.runner import run_case
 from bench.runs.store import CheckResults, Recording, StoredRun

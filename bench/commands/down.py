@@ -13,9 +13,10 @@ from bench.control import registry
 from bench.control.lifecycle import stop_cluster, wait_for_check
 from bench.control.registry import name_suffix
 from bench.core.files import MIB
+from bench.replays import interactive
 from bench.report.console import console, print_lines
 from bench.report.terminal import interactive_result, storage_summary
-from bench.runs import interactive, store
+from bench.runs import store
 from bench.runs.manifest import RunKind
 from bench.runs.store import RunState
 from faults.errors import UserError

@@ -22,8 +22,8 @@ from bench.commands.common.cases import (
 from bench.commands.common.options import refuse
 from bench.control.keep import replay_until_kept
 from bench.core.verdict import Verdict
+from bench.replays.reproduction import ReplayOutcome
 from bench.report.console import console, print_lines
-from bench.runs.reproduction import ReplayOutcome
 from bench.runs.result import Run, worst_run
 from bench.scenarios.known_bugs import BUGS, THIRD_PARTY_BUGS
 from bench.search.case_options import CaseOptions

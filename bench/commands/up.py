@@ -39,9 +39,10 @@ from bench.control.command_log import ExternalCommands, record_last_state
 from bench.control.lifecycle import FIRST_WRITE_KEY, SIGNALS, StopRequests, setup_problems, start_detached
 from bench.control.registry import name_suffix
 from bench.core.case import format_duration
+from bench.replays import interactive
 from bench.report.console import cluster_table, console, print_last, print_lines, write_report
 from bench.report.terminal import interactive_result, storage_summary
-from bench.runs import interactive, runner, store
+from bench.runs import runner, store
 from bench.runs.checking import NO_RECOVERY
 from bench.runs.folders import runs_folder
 from bench.runs.manifest import RunKind

@@ -21,8 +21,8 @@ from bench.pytest_plugin.durations import DURATIONS
 from bench.pytest_plugin.inspection import Inspection
 from bench.pytest_plugin.options import OPTIONS
 from bench.pytest_plugin.time_limits import uncaptured
-from bench.runs import case_file
-from bench.runs.reproduction import (
+from bench.replays import case_file
+from bench.replays.reproduction import (
     REPRODUCTION_ATTEMPTS,
     ReplayOutcome,
     Reproduction,

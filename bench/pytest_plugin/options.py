@@ -18,7 +18,7 @@ from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from faults.errors import UserError, require_known
 
 if TYPE_CHECKING:
-    from bench.runs.failed_test import FailedTest
+    from bench.replays.failed_test import FailedTest
 
 PREFIX = "--cluster-"
 NO_SEEDED_BUG = "none"
@@ -98,7 +98,7 @@ def read(config: pytest.Config) -> Options:
 
 
 def _failed_test(config: pytest.Config, runs: Path) -> "FailedTest":
-    from bench.runs.failed_test import FailedTest, find_failed_test  # Slow to import.
+    from bench.replays.failed_test import FailedTest, find_failed_test  # Slow to import.
 
     if config.getoption("cluster_seeds"):
         raise UserError("--cluster-seeds conflicts with --cluster-replay, which takes the run's seed; leave it out")

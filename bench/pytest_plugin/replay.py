@@ -24,13 +24,13 @@ from bench.core.verdict import CheckResult, Verdict, by_precedence
 from bench.pytest_plugin.options import OPTIONS, REPLAY_INPUT
 from bench.pytest_plugin.reporting import name_in_file
 from bench.pytest_plugin.time_limits import uncaptured
-from bench.runs.build import Build, Project, build_of, module_files
+from bench.replays.build import Build, Project, build_of, module_files
+from bench.replays.failed_test import FailedTest, PytestRecord, is_same_file, write_record
+from bench.replays.repetition import Attempt, Repetition
+from bench.replays.reproduction import SKIP, ReplayOutcome
+from bench.replays.shared_attempts import SharedAttempts
 from bench.runs.checking import OUTCOME
-from bench.runs.failed_test import FailedTest, PytestRecord, is_same_file, write_record
-from bench.runs.repetition import Attempt, Repetition
-from bench.runs.reproduction import SKIP, ReplayOutcome
 from bench.runs.result import Run
-from bench.runs.shared_attempts import SharedAttempts
 from faults.errors import printable
 from faults.unpatched import time
 

@@ -14,10 +14,11 @@ from bench.core.steps import Administer, Inject, Restart, Send, Spawn, Step, Ste
 from bench.core.timeline import UnrecordedRequest
 from bench.core.verdict import CheckResult, Verdict, Visibility, first_violation
 from bench.core.violation import StoredViolation
+from bench.replays import case_file, interactive
+from bench.replays.reproduction import stored_violation
 from bench.report.terminal import relative_path, replay_command, shrink_line, system_of
-from bench.runs import case_file, checking, interactive, store
+from bench.runs import checking, store
 from bench.runs.manifest import Manifest, RunKind
-from bench.runs.reproduction import stored_violation
 from bench.runs.store import StoredRun
 from bench.scenarios.rounds import MEASURING_ROUNDS, ROUNDS
 from bench.scenarios.steps.codegen import write_attempts, write_rounds, write_schedule, write_steps, write_test

@@ -34,11 +34,11 @@ from bench.core.verdict import (
     distinct_violations,
     first_violation,
 )
+from bench.replays.failed_test import parse_command, replay_arguments
 from bench.report.causes import black_box_causes
 from bench.report.link_lanes import link_clues
 from bench.report.log_excerpts import log_excerpts
 from bench.report.stacks import MAX_STACKS, stuck_nodes
-from bench.runs.failed_test import parse_command, replay_arguments
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.specs import LEFT_OUT
 from bench.runs.store import CASE, RunState, StoredRun

@@ -5,8 +5,8 @@ from typing import NamedTuple
 
 from bench.core.case import Case, Rounds
 from bench.core.verdict import Visibility
-from bench.runs import case_file
-from bench.runs.reproduction import without_rate
+from bench.replays import case_file
+from bench.replays.reproduction import without_rate
 from bench.scenarios.known_bugs import FINDINGS
 from bench.systems.spec import SystemSpec
 from faults.disk.data_loss import DiskModel

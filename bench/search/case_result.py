@@ -9,7 +9,7 @@ from bench.core.case import Case
 from bench.core.coverage import Coverage
 from bench.core.verdict import CheckResult, Verdict, distinct_violations, signature
 from bench.core.violation import StoredViolation
-from bench.runs.reproduction import find_in, stored_violation
+from bench.replays.reproduction import find_in, stored_violation
 from bench.runs.result import Run
 from bench.search.context import CaseEvent
 

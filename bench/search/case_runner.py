@@ -15,9 +15,9 @@ from bench import GC_THRESHOLD
 from bench.core.case import MAX_ENTRIES, Case, Rounds
 from bench.core.verdict import Verdict, Visibility
 from bench.core.violation import StoredViolation
+from bench.replays.reproduction import REPRODUCTION_ATTEMPTS, find_in
 from bench.runs import store
 from bench.runs.private_files import write_atomically
-from bench.runs.reproduction import REPRODUCTION_ATTEMPTS, find_in
 from bench.runs.result import Run
 from bench.runs.runner import OnFailure, run_case
 from bench.runs.specs import Announce

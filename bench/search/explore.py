@@ -13,7 +13,7 @@ from bench.checkers.liveness import recovery_deadline_s
 from bench.core.analysis.periods import likely_round
 from bench.core.case import Case, Settings
 from bench.core.verdict import Verdict
-from bench.runs import case_file
+from bench.replays import case_file
 from bench.runs.manifest import code_digest
 from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner, OnResult

@@ -12,12 +12,12 @@ from rich.console import Console
 
 from bench.core.case import Case, Rounds, refuse_too_many
 from bench.core.verdict import Verdict, Visibility, worst
+from bench.replays import case_file
+from bench.replays.reproduction import REPRODUCTION_ATTEMPTS, SKIP, Reproduction, retry, with_repeat
 from bench.report.brief import early_brief
 from bench.report.console import console, print_lines, write_report
 from bench.report.progress import showing
-from bench.runs import case_file
 from bench.runs.folders import runs_folder
-from bench.runs.reproduction import REPRODUCTION_ATTEMPTS, SKIP, Reproduction, retry, with_repeat
 from bench.runs.result import Run
 from bench.runs.runner import OnFailure, run_case
 from bench.scenarios.known_bugs import BUGS, FINDINGS, THIRD_PARTY_BUGS
@@ -140,7 +140,7 @@ class Replay:
             yield from self._run_attempts(runner)
 
     def _run_scenario(self) -> Iterator[Run]:
-        from bench.runs.scenario_replay import replay_scenario  # Pytest is slow to import.
+        from bench.replays.scenario_replay import replay_scenario  # Pytest is slow to import.
 
         system = self._case_options.system
         assert self._bug is not None

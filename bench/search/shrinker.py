@@ -15,12 +15,13 @@ from bench import PROGRAM
 from bench.core.case import Case
 from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.core.violation import StoredViolation, is_covered
+from bench.replays import case_file
+from bench.replays.reproduction import find_in, with_rate
 from bench.report import terminal
 from bench.report.console import print_lines, write_report
 from bench.report.progress import duration, showing
-from bench.runs import case_file, store
+from bench.runs import store
 from bench.runs.private_files import write_atomically
-from bench.runs.reproduction import find_in, with_rate
 from bench.runs.result import Run
 from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner

@@ -9,7 +9,7 @@ from bench.core.analysis.periods import appeared_in_recovery, round_of
 from bench.core.case import Rounds
 from bench.core.coverage import Coverage, unmet_preconditions
 from bench.core.verdict import CheckResult, Verdict
-from bench.runs import case_file
+from bench.replays import case_file
 from bench.runs.round_files import known_rounds
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from bench.scenarios.rounds.random_faults import overlapping_faults

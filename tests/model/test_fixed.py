@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from bench.core.case import Case, Settings
 from bench.core.operations import Access, Invoke
 from bench.core.steps import AwaitDeadline, Heal, Inject, Send, StartClients, Step, Steps, Wait
-from bench.runs.reproduction import SKIP, ReplayOutcome, Reproduction, stored_violation, with_rate, without_rate
+from bench.replays.reproduction import SKIP, ReplayOutcome, Reproduction, stored_violation, with_rate, without_rate
 from bench.runs.result import Run
 from bench.runs.runner import run_case
 from faults.kinds import Cut, FailedFsync, Kill

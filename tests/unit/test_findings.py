@@ -6,7 +6,7 @@ import re
 import pytest
 
 from bench.core.user_code.loading import execute_file
-from bench.runs import case_file
+from bench.replays import case_file
 from bench.runs.specs import Requirements
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from bench.systems.spec import SystemSpec

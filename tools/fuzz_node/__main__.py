@@ -18,10 +18,10 @@ from bench.commands.common.options import GoDuration, refuse
 from bench.core.case import Case
 from bench.core.schedule import Schedule
 from bench.core.verdict import Verdict, worst
+from bench.replays import case_file
 from bench.report.console import console, print_lines
 from bench.report.progress import showing
 from bench.report.terminal import repeat_command
-from bench.runs import case_file
 from bench.runs.folders import runs_folder
 from bench.scenarios.known_bugs import BUGS
 from bench.search.seeds import select_seeds

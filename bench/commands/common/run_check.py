@@ -11,10 +11,11 @@ from bench.control import registry
 from bench.control.client import find, send_command
 from bench.control.registry import DEFAULT_NAME
 from bench.core.verdict import CheckResult, Verdict, combined, distinct_violations, signature
+from bench.replays import interactive
 from bench.report import terminal
 from bench.report.console import VERDICT_COLOURS, console, describe_split_brain, print_lines
 from bench.report.progress import showing
-from bench.runs import interactive, runner, store
+from bench.runs import runner, store
 from bench.runs.checking import recheck
 from bench.runs.folders import runs_path
 from bench.runs.manifest import RunKind, code_digest

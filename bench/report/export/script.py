@@ -7,10 +7,10 @@ from typing import NamedTuple
 
 from bench import PROGRAM
 from bench.core.verdict import Verdict, combined
+from bench.replays.reproduction import find_in
 from bench.report import terminal
 from bench.report.export.cleaned_run import RunData
 from bench.runs import store
-from bench.runs.reproduction import find_in
 
 START = """\
 bench="python -P -m raft_bench"

@@ -49,7 +49,7 @@ def test_it(monkeypatch, cluster_factory):
     cluster.kill("n1")
 """
 LOADS_FINDINGS = """
-from raft_bench.bench.runs import case_file
+from raft_bench.bench.replays import case_file
 from raft_bench.bench.core.user_code.loading import execute_file
 from raft_bench.bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 for bug in THIRD_PARTY_BUGS.values():

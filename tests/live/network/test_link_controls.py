@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from bench.cluster.cluster import Cluster
 from bench.core.verdict import Verdict
+from bench.replays import case_file
 from bench.report.terminal import explain
-from bench.runs import case_file
 from bench.runs.result import Run
 from bench.scenarios import known_bugs
 from faults.kinds import Bandwidth, Cut, Delay, MessageFaults

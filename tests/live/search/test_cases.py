@@ -14,8 +14,8 @@ from bench.core.operations import Join
 from bench.core.schedule import Admin, AnyAction, Clients, Schedule
 from bench.core.timeline import FaultBegan, FaultEnded
 from bench.core.verdict import Verdict
+from bench.replays import case_file
 from bench.report.terminal import explain
-from bench.runs import case_file
 from bench.runs.checking import recheck
 from bench.runs.result import Run
 from bench.runs.runner import run_case

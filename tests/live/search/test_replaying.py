@@ -16,7 +16,8 @@ import pytest
 from bench.backends.live.waiting import wait_until
 from bench.core.case import Case, LoadSize, PlannedRound, Rounds, Settings
 from bench.core.timeline import RecoveryFinished, RecoveryOutcome
-from bench.runs import case_file, store
+from bench.replays import case_file
+from bench.runs import store
 from tests import forked
 from tests.docs import ROOT
 from tests.forked import run_pytest

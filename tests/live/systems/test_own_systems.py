@@ -24,9 +24,10 @@ from bench.core.operations import Operation, Outcome
 from bench.core.schedule import Clients, Schedule
 from bench.core.timeline import Logged, ShutDown, select
 from bench.core.verdict import Verdict, Visibility, first_violation
+from bench.replays import case_file
 from bench.report.run_view import view_of
 from bench.report.terminal import explain
-from bench.runs import case_file, store
+from bench.runs import store
 from bench.runs.result import Run
 from bench.runs.runner import run_case
 from bench.scenarios import test_basics, test_extended

@@ -21,8 +21,9 @@ from bench.commands.main import cli
 from bench.core.case import Case, PlannedRound
 from bench.core.steps import Spawn, Steps
 from bench.core.verdict import Verdict
+from bench.replays import case_file
 from bench.report.terminal import relative_path
-from bench.runs import case_file, store
+from bench.runs import store
 from bench.runs.runner import run_case
 from bench.scenarios.known_bugs import BUGS
 from bench.scenarios.steps.calls import run_steps

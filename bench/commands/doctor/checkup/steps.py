@@ -24,11 +24,11 @@ from bench.core.steps import Restart, StartClients, Step, Steps, StopClients, Wa
 from bench.core.text.phrases import without_middle
 from bench.core.timeline import Record, Remark, UntrackedSyscall, select
 from bench.core.verdict import CheckResult, Verdict, by_precedence, distinct_violations, first_violation, signature
+from bench.replays.reproduction import find_in, retry, stored_violation, with_rate
 from bench.report.terminal import advice_of
 from bench.runs import checking, store
 from bench.runs.manifest import RunKind
 from bench.runs.private_files import write_atomically
-from bench.runs.reproduction import find_in, retry, stored_violation, with_rate
 from bench.runs.result import Run
 from bench.runs.runner import open_run, run_case
 from bench.runs.specs import Requirements, spec_of

@@ -7,7 +7,7 @@ import pytest
 from click.testing import CliRunner
 
 from bench.commands.main import cli
-from bench.runs import case_file
+from bench.replays import case_file
 from bench.scenarios import known_bugs
 from node import seeded_bugs
 from tools.fuzz_node.simulation import simulate

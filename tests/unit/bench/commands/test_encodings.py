@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from bench.commands.main import cli
 from bench.core.case import Case, PlannedRound, Rounds
-from bench.runs import case_file
+from bench.replays import case_file
 from bench.systems.config.reading import read
 from faults.errors import UserError
 from tools.fuzz_node.cases import case_of

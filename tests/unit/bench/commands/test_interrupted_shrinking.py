@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from bench.runs import case_file
+from bench.replays import case_file
 from bench.search.shrink import ShrinkProgress, shrink_case
 from tests.round_cases import case_of, write_rounds
 from tests.unit.bench.searches import bench, simulate_clusters

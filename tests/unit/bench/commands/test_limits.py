@@ -18,7 +18,7 @@ from bench.core.steps import MAX_CLIENTS
 from bench.core.user_code.timeouts import TimeLimitError
 from bench.core.verdict import Verdict
 from bench.pytest_plugin.options import MAX_SEEDS
-from bench.runs import case_file
+from bench.replays import case_file
 from bench.runs.history_file import check_calls
 from bench.search import search_result
 from bench.systems.config.reading import MAX_FILE_BYTES

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from bench.replays.reproduction import SKIP
 from bench.report.export import export
 from bench.runs import store
-from bench.runs.reproduction import SKIP
 from tests.unit.bench.pytest_plugin.sessions import PLUGIN
 
 APP = """
@@ -62,7 +62,7 @@ class Project:
 @pytest.fixture
 def project(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> Project:
     monkeypatch.setattr("sys.dont_write_bytecode", True)  # An edit may keep a file's size and time.
-    monkeypatch.setattr("bench.runs.repetition.MEASURING_ATTEMPTS", {"simulated": 20})
+    monkeypatch.setattr("bench.replays.repetition.MEASURING_ATTEMPTS", {"simulated": 20})
     monkeypatch.setattr("bench.report.page.try_write_report", lambda _: None)
     return Project(pytester)
 
@@ -365,7 +365,7 @@ def test_an_attempt_that_a_crashed_worker_has_left_unfinished_is_named(
     project.fail()
     project.replay()
     project.write(app=FIXED)
-    monkeypatch.setattr("bench.runs.shared_attempts.SharedAttempts.finish", lambda *_: None)
+    monkeypatch.setattr("bench.replays.shared_attempts.SharedAttempts.finish", lambda *_: None)
     status, answer = project.replay()
     assert status == SKIP
     assert "pytest's worker crashed in attempt 1" in answer

@@ -14,7 +14,8 @@ from bench.core.verdict import CheckResult, Verdict
 from bench.report import stored_log
 from bench.report.log_excerpts import node_excerpt
 from bench.report.stored_log import read_log
-from bench.runs.store import LIST, LOG
+from bench.runs.private_files import LIST
+from bench.runs.store import LOG
 from faults.kinds import FailedFsync, Kill, Pause
 from tests import recorded_runs
 from tests.unit.bench.records import NODES, active, in_order

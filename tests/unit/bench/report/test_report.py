@@ -21,8 +21,9 @@ from bench.core.timeline import (
     Killed,
 )
 from bench.core.verdict import CheckResult, Edge, Verdict
+from bench.replays import case_file
 from bench.report.page import describe_check, try_write_report, write
-from bench.runs import case_file, store
+from bench.runs import store
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.result import Run
 from bench.runs.runner import run_case

@@ -28,10 +28,11 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Access, Outcome
 from bench.core.schedule import AnyAction, Clients, Schedule
 from bench.core.verdict import Check, CheckResult, Verdict, Visibility, combined
+from bench.replays import case_file
 from bench.report.page import page
 from bench.report.run_view import view_of
 from bench.report.terminal import explain
-from bench.runs import case_file, checking, runner, store
+from bench.runs import checking, runner, store
 from bench.runs.checking import recheck
 from bench.runs.outcomes import Phase
 from bench.runs.result import Run

@@ -11,8 +11,8 @@ import pytest
 from bench.core.case import Case
 from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.core.violation import FailureSignature
-from bench.runs import case_file
-from bench.runs.reproduction import without_rate
+from bench.replays import case_file
+from bench.replays.reproduction import without_rate
 from bench.runs.result import Run
 from bench.runs.runner import run_case
 from bench.search.case_result import CaseResult

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from bench.core.case import Case
 from bench.core.verdict import CheckResult, Verdict
-from bench.runs import case_file
+from bench.replays import case_file
 from bench.runs.runner import run_case
 from bench.scenarios.known_bugs import BUGS
 from bench.scenarios.rounds import ROUNDS

@@ -20,7 +20,7 @@ from bench.backends.simulated.simulator import Simulator
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.schedule import Schedule
 from bench.core.verdict import CheckResult, Verdict, Visibility
-from bench.runs import case_file
+from bench.replays import case_file
 from bench.runs.runner import run_case
 from bench.scenarios.known_bugs import BUGS
 from bench.workloads.key_value import KEY_VALUE

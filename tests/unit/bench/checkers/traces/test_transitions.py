@@ -18,7 +18,7 @@ from bench.core.timeline import (
     Record,
 )
 from bench.core.verdict import CheckResult, Verdict
-from bench.runs import case_file
+from bench.replays import case_file
 from bench.scenarios import test_basics, test_extended
 from bench.scenarios.known_bugs import BUGS
 from faults.kinds import (

@@ -10,7 +10,7 @@ from bench.control.dashboard import violations
 from bench.control.dashboard.violations import RunningChecks
 from bench.core.timeline import BenchFailed
 from bench.core.verdict import Verdict
-from bench.runs import case_file
+from bench.replays import case_file
 from bench.runs.runner import run_case
 from bench.scenarios import test_basics
 from bench.scenarios.known_bugs import BUGS

@@ -13,8 +13,8 @@ import pytest
 
 from bench.core.case import Case, PlannedRound
 from bench.core.violation import FailureSignature, StoredViolation
+from bench.replays import case_file
 from bench.report.brief import height
-from bench.runs import case_file
 from bench.runs.result import Run
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from bench.search.case_runner import CaseRunner

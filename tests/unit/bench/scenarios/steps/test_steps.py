@@ -19,7 +19,7 @@ from bench.core.case import Case
 from bench.core.operations import Invoke, Request, TakeSnapshot, Transfer
 from bench.core.steps import Steps
 from bench.core.timeline import FaultBegan, UserCommand
-from bench.runs import case_file
+from bench.replays import case_file
 from bench.scenarios.steps.calls import run_steps
 from bench.scenarios.steps.codegen import write_steps, write_test
 from bench.scenarios.steps.derivation import derive_steps

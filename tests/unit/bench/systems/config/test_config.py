@@ -14,7 +14,7 @@ import pytest
 
 from bench.core.errors import UnsupportedError
 from bench.core.operations import Outcome, Request, Response
-from bench.runs.case_file import load
+from bench.replays.case_file import load
 from bench.runs.manifest import RunKind
 from bench.runs.specs import Requirements, spec_of
 from bench.systems.config.http import ConfiguredConnection, build_request, parse_response

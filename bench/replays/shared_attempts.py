@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from bench.runs.repetition import Attempt, Repetition
+from bench.replays.repetition import Attempt, Repetition
 
 
 class SharedAttempts:

@@ -16,13 +16,13 @@ import msgspec
 from bench.core.coverage import Coverage
 from bench.core.verdict import CheckResult, by_precedence
 from bench.core.violation import StoredViolation
+from bench.replays.build import Build
+from bench.replays.places import Place, located
+from bench.replays.reproduction import find_in, stored_violation
 from bench.runs import store
-from bench.runs.build import Build
 from bench.runs.checking import OUTCOME
 from bench.runs.manifest import Manifest
 from bench.runs.outcomes import INTERRUPTED
-from bench.runs.places import Place, located
-from bench.runs.reproduction import find_in, stored_violation
 from bench.runs.store import StoredRun
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError

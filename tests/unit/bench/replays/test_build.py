@@ -4,7 +4,7 @@ import os
 import subprocess
 from pathlib import Path
 
-from bench.runs.build import Project
+from bench.replays.build import Project
 
 
 def test_reading_a_project_leaves_its_repository_as_it_was(tmp_path: Path) -> None:

@@ -1,6 +1,6 @@
 """The attempts of a failed test's replay: how many to run, what they measure, and their answer.
 
-`bench.runs.reproduction` counts the attempts, as it does for a case. A case comes with the rate that shrinking has
+`bench.replays.reproduction` counts the attempts, as it does for a case. A case comes with the rate that shrinking has
 measured. A test does not, so its first replay measures that, and goes on after a failure.
 
 A simulated run is the same every time, and almost any change of the code changes its timing. A pass with the failure's
@@ -15,9 +15,9 @@ import msgspec
 from bench.core.case import Plan
 from bench.core.verdict import CheckResult
 from bench.core.violation import FailureSignature, StoredViolation, passes_needed
-from bench.runs.build import Build
-from bench.runs.failed_test import FailedTest, Measurement, read_record, write_record
-from bench.runs.reproduction import ReplayOutcome, Reproduction, find_in, with_measured_rate
+from bench.replays.build import Build
+from bench.replays.failed_test import FailedTest, Measurement, read_record, write_record
+from bench.replays.reproduction import ReplayOutcome, Reproduction, find_in, with_measured_rate
 from bench.runs.result import Run
 from faults.phrases import counted, some_of
 

@@ -12,9 +12,9 @@ from bench.core.steps import Inject, Steps
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import CheckResult, Verdict, distinct_violations
 from bench.core.violation import FailureSignature, Precondition, StoredViolation
-from bench.runs import case_file
+from bench.replays import case_file
+from bench.replays.reproduction import SKIP, ReplayOutcome, Reproduction, stored_violation, with_rate, with_repeat
 from bench.runs.outcomes import FAILED_WAIT
-from bench.runs.reproduction import SKIP, ReplayOutcome, Reproduction, stored_violation, with_rate, with_repeat
 from bench.runs.result import Run
 from bench.runs.specs import LEFT_OUT
 from faults.kinds import Pause

@@ -11,8 +11,9 @@ from bench.core.case import Case, refuse_long_case
 from bench.core.files import MAX_JSON_BYTES, OUT_OF_MEMORY, read_at_most
 from bench.core.steps import SetVersion, Steps
 from bench.core.verdict import Visibility
-from bench.runs import interactive, store
-from bench.runs.failed_test import replay_arguments
+from bench.replays import interactive
+from bench.replays.failed_test import replay_arguments
+from bench.runs import store
 from bench.runs.folders import runs_path
 from bench.runs.manifest import RunKind
 from bench.scenarios.known_bugs import BUGS
