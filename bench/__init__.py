@@ -28,6 +28,8 @@ from contextlib import contextmanager
 
 __version__ = "0.1.0"
 
+SKIP = 125
+"""The exit status of a replay without an answer, for which `git bisect run` skips a commit."""
 PROGRAM = "raft-bench" if sys.argv and sys.argv[0].endswith("raft-bench") else "python -m bench"
 """The command that started the bench, for use in suggestions."""
 FUZZER = "python -m tools.fuzz_node"

@@ -13,7 +13,7 @@ from typing import Any
 
 import click
 
-from bench import GC_THRESHOLD, PROGRAM, __version__
+from bench import GC_THRESHOLD, PROGRAM, SKIP, __version__
 from bench.commands.common.errors import reporting_errors
 from faults.errors import UserError
 
@@ -95,7 +95,8 @@ class _LazyGroup(click.Group):
                 formatter.write_dl([(f"{name:11}", summary) for name, (_, summary) in group.items()])
 
     def invoke(self, ctx: click.Context) -> Any:
-        with reporting_errors():
+        # `git bisect run` would take a replay's status 2 for a bad commit.
+        with reporting_errors(lambda: SKIP if ctx.invoked_subcommand == "replay" else 2):
             return super().invoke(ctx)
 
 
@@ -103,7 +104,7 @@ class _LazyGroup(click.Group):
     cls=_LazyGroup,
     context_settings={"help_option_names": HELP},
     epilog="Exit status: 0 done, VALID or SKIPPED; 1 INVALID or FAILED; 2 ERROR, UNKNOWN or a failed command; "
-    "3 CRASH or OUTAGE; 130 Ctrl-C; 143 SIGTERM.\n\n"
+    "3 CRASH or OUTAGE; 125 a replay without an answer; 130 Ctrl-C; 143 SIGTERM.\n\n"
     f"Example: {PROGRAM} up 3",
 )
 @click.version_option(__version__, message="raft-bench %(version)s")

@@ -22,6 +22,7 @@ from bench.commands.common.cases import (
 from bench.commands.common.options import refuse
 from bench.control.keep import replay_until_kept
 from bench.core.verdict import Verdict
+from bench.replays.answers import answer_lines
 from bench.replays.reproduction import ReplayOutcome
 from bench.report.console import console, print_lines
 from bench.runs.result import Run, worst_run
@@ -57,8 +58,10 @@ def replay_command(shared: CaseOptions, source: str, wants_json: bool, **values:
     skips and lists the faults that it does not support. A case of your own system needs --system.
 
     A case from a search stores its violation. The result is "reproduced", with the violation's exit status, "fixed",
-    with 0, or "inconclusive", with 125. Only attempts that meet the violation's precondition count towards a fix, and
-    the case as it was found must pass too. With another violation, the result is "failed", with that one's status.
+    with 0, or "inconclusive", with 125. A fix needs another build than the failure's, and so many attempts that meet
+    its precondition that the chance of a miss is at most 1%. The case as it was found must pass too. With another
+    violation, the result is "failed", with that one's status. A replay that cannot run exits with 125, so that
+    `git bisect run` skips its commit.
 
     BUG is a name from `list --bugs`. A seeded bug runs on the bundled node, unless it needs the fuzzer's invariants.
     A third-party bug runs live on the affected version, and then on the fixed one, if any.
@@ -83,7 +86,7 @@ def replay_command(shared: CaseOptions, source: str, wants_json: bool, **values:
             _refuse_unused(replay.kind)
             runs.extend(replay.run(prepare_runner, replay_until_kept))
             _print_result(out, replay, runs, is_brief=wants_json)
-            is_answered = replay.reproduction is not None
+            is_answered = replay.attempts is not None
     finally:
         has_several_attempts = (options.attempts or 1) > 1 or any(len(runs) > 1 for runs in done.values())
         if is_third_party_bug or (has_several_attempts and not is_answered):
@@ -92,7 +95,7 @@ def replay_command(shared: CaseOptions, source: str, wants_json: bool, **values:
             results = [{**_as_json(replay, runs), "system": str(version)} for version, runs in done.items()]
             click.echo(json.dumps(results if is_third_party_bug else _as_json(replay, done[shared.system]), indent=2))
     assert replay is not None
-    sys.exit(replay.exit_status(chain(*done.values())))
+    sys.exit(replay.exit_status(list(chain(*done.values()))))
 
 
 def _refuse_conflicts(options: ReplayOptions) -> None:
@@ -118,23 +121,23 @@ def _refuse_unused(kind: ReplayKind) -> None:
 
 def _print_result(out: Console, replay: Replay, runs: list[Run], *, is_brief: bool) -> None:
     """Print whether the case's stored violation reproduced. Unless `is_brief`, explain the worst run."""
-    reproduction = replay.reproduction
-    if reproduction:
-        print_lines(out, "\n".join(reproduction.lines()))
+    attempts = replay.attempts
+    if attempts:
+        print_lines(out, "\n".join(answer_lines(attempts.reproduction)))
     elif replay.is_known_to_fail and not worst_run(runs).verdict.is_violation:
-        attempts = counted(len(runs), "attempt")
+        count = counted(len(runs), "attempt")
         print_lines(
-            out, f"{ReplayOutcome.INCONCLUSIVE}: the failure was not reproduced in {attempts}, which proves no fix"
+            out, f"{ReplayOutcome.INCONCLUSIVE}: the failure was not reproduced in {count}, which proves no fix"
         )
-    shown = worst_run((reproduction and reproduction.failed) or runs)
-    is_answered = reproduction and shown.verdict is Verdict.VALID
+    shown = worst_run((attempts and attempts.failed) or runs)
+    is_answered = attempts and shown.verdict is Verdict.VALID
     if not is_brief and not is_answered and shown.folder.exists():
         print_run(out, shown)
 
 
 def _as_json(replay: Replay | None, runs: list[Run]) -> dict[str, object]:
     result = run_as_json(worst_run(runs)) if runs else {"verdict": Verdict.ERROR}
-    answer = {"answer": replay.reproduction.outcome} if replay and replay.reproduction else {}
+    answer = {"answer": replay.attempts.reproduction.outcome} if replay and replay.attempts else {}
     return {**result, **answer, "attempts": Counter(run.verdict for run in runs)}
 
 

@@ -8,6 +8,7 @@ from bench import FUZZER, PROGRAM
 from bench.commands.common.cases import case_options, prepare_runner, print_run, round_file_option
 from bench.commands.common.options import GoDuration
 from bench.core.schedule import Schedule
+from bench.replays.build import project_of
 from bench.report.console import console, print_lines
 from bench.runs import store
 from bench.runs.folders import runs_path
@@ -21,6 +22,7 @@ from bench.search.shrinker import (
     failure_to_shrink,
     lacks_only_rate,
 )
+from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 
 
@@ -44,7 +46,8 @@ def shrink_command(options: CaseOptions, source: str, round_file: str | None, li
         file = source if Path(source).is_file() else store.find(runs_path(), source).folder / store.CASE
         advice = f"delete faults from the file, or for the bundled node run: {FUZZER} {file} --shrink"
         raise UserError(f"cannot shrink {name}: this command does not reduce faults at fixed times; {advice}")
-    runner = prepare_runner(options, name, round_file)
+    system = SystemSpec.parse(case.system)
+    runner = prepare_runner(options, name, round_file).on_build(project_of(system, case.build), system)
     others = OtherViolations(out, [case.violation] if case.violation else [])
     failed = failure_to_shrink(out, runner, case, source, others)
     limit_s = SHRINK_S if limit_ms is None else limit_ms / 1000

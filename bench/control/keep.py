@@ -15,7 +15,7 @@ from bench.control.lifecycle import SIGNALS, StopRequests
 from bench.control.registry import DEFAULT_NAME, name_suffix
 from bench.core.timeline import DumpReason
 from bench.core.verdict import CheckResult, Verdict
-from bench.replays.reproduction import retry
+from bench.replays.case_attempts import retry
 from bench.report import terminal
 from bench.report.console import cluster_table, console, print_last, print_lines, write_report
 from bench.report.stacks import stuck_nodes

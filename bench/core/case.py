@@ -13,6 +13,7 @@ from typing import Annotated, Any, ClassVar, NamedTuple, get_args
 import msgspec
 
 from bench.core.body import Body, ClusterSize, NodeNames
+from bench.core.build import Build
 from bench.core.encodings import decode
 from bench.core.operations import AdminRequest
 from bench.core.schedule import MAX_FAULTS, AnyAction, Schedule
@@ -26,6 +27,7 @@ from faults.kinds.base import Name
 from faults.links import Mode
 
 VERSION = 3
+BUILD_FIELDS = ("build", "measured_on")
 MAX_ENTRIES = {"round": 100_000, "step": 100_000, "fault": MAX_FAULTS}
 """The most entries that one run executes, including repetitions. A stored run with a longer case still opens."""
 
@@ -303,6 +305,10 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
     """The violation that a live case reproduces. It does not affect the run."""
     found: Case | None = None
     """The case from which this one was shrunk. To run it, use `original`."""
+    build: Build | None = None
+    """The build on which the violation was found. Passes on it are no fix."""
+    measured_on: Build | None = None
+    """The build on which its rate was measured, if that is another one."""
 
     @property
     def original(self) -> Case | None:
@@ -319,7 +325,16 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
         """
         found = larger.found or larger
         is_same = found.body == self.body and found.plan == self.plan
-        return msgspec.structs.replace(self, found=None if is_same else found)
+        found = msgspec.structs.replace(found, build=None, measured_on=None)
+        shrunk = msgspec.structs.replace(self, found=None if is_same else found, build=larger.build, measured_on=None)
+        return shrunk.failed_on(self.measured_on or self.build)
+
+    def failed_on(self, build: Build | None) -> Case:
+        """Return a copy that records the build on which its violation has just occurred, if that is known."""
+        if build is None:
+            return self
+        first = self.build or build
+        return msgspec.structs.replace(self, build=first, measured_on=None if build == first else build)
 
     @property
     def plan(self) -> Plan:
@@ -359,6 +374,9 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
         return msgspec.structs.replace(self, body=msgspec.structs.replace(self.body, **changes))
 
     def with_violation(self, violation: StoredViolation | None) -> Case:
+        """Return a copy with this violation. Without one, the copy has no builds either."""
+        if violation is None:
+            return msgspec.structs.replace(self, violation=None, build=None, measured_on=None)
         return msgspec.structs.replace(self, violation=violation)
 
     def with_timeout_scale(self, timeout_scale: float | None) -> Case:
@@ -373,7 +391,7 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
     def to_json(self) -> bytes:
         """Return JSON with one round, step or fault per line, and only the settings that differ from their defaults."""
         fields = msgspec.to_builtins(self)
-        own_lines = ("violation", "settings", "body", "found")
+        own_lines = ("violation", "settings", "body", "found", *BUILD_FIELDS)
         head = {name: value for name, value in fields.items() if name not in own_lines and value is not None}
         start = msgspec.json.encode(head).removesuffix(b"}")
         if self.violation:
@@ -384,6 +402,9 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
         text = b'%s,\n"settings": %s,\n"body": %s' % (start, msgspec.json.encode(settings), self.body.to_json())
         if self.found:
             text += b',\n"found": %s' % self.found.to_json().rstrip()
+        for name in BUILD_FIELDS:
+            if fields[name]:
+                text += b',\n"%s": %s' % (name.encode(), msgspec.json.encode(fields[name]))
         return text + b"}\n"
 
     @classmethod

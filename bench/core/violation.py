@@ -10,10 +10,12 @@ from faults.arguments import convert_fields
 from faults.errors import UserError
 from faults.phrases import listed
 
-MISS_ESTIMATE = 0.05
-"""Attempts are added until the estimated chance that all miss the bug is this low. For one bug, it can be higher."""
-MAX_ATTEMPTS = 40
-"""The limit on a replay's attempts. It is enough for a violation that reproduces in one run of ten."""
+REGRESSION_MISS_CHANCE = 0.05
+"""A regression test adds attempts until the estimated chance that all miss the bug is this low."""
+MAX_REGRESSION_ATTEMPTS = 40
+"""Enough for a violation that reproduces in one run of ten."""
+MAX_MEASURED_ATTEMPTS = 1000
+MAX_STATEMENT_CHARS = 70
 
 MAX_DISTINCT_FAULTS = 2
 """A signature with at most this many faults is always its own finding: many rounds test one fault by means of a cut."""
@@ -56,6 +58,26 @@ class FailureSignature(NamedTuple):
 
 
 SPLIT_VIEWS = FailureSignature("split views")
+
+
+class Place(msgspec.Struct, frozen=True):
+    """The statement of the user's code at which an exception has ended a test, like Hypothesis's InterestingOrigin."""
+
+    file: str
+    """The file's name without its folder, or "" for an error outside the user's code."""
+    line: int
+    """0 if any line may have the statement, because the file has been edited."""
+    statement: str
+    """The first line of the statement, or the start of the message for an error outside the user's code."""
+    kind: str = ""
+    """The type of an unexpected exception, or "timeout" or "hang"."""
+
+    def includes(self, other: "Place") -> bool:
+        return other == msgspec.structs.replace(self, line=self.line or other.line)
+
+    def __str__(self) -> str:
+        where = f"{self.file}:{self.line}" if self.line else self.file
+        return " ".join(filter(None, (self.kind and f"{self.kind} at", where, self.statement[:MAX_STATEMENT_CHARS])))
 
 
 def _parse_name(name: str) -> tuple[str, set[str]]:
@@ -134,9 +156,9 @@ class StoredViolation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
     """False if the violation also reproduced when that round completed without meeting its precondition."""
     ignored: tuple[str, ...] = ()
     """The failure signatures that the search ignored. They never count as this violation, however similar."""
-    reproduced: Annotated[int, msgspec.Meta(ge=0, le=1000)] = 0
+    reproduced: Annotated[int, msgspec.Meta(ge=0, le=MAX_MEASURED_ATTEMPTS)] = 0
     """The number of replays that had this violation. With 0, no replay can confirm a fix."""
-    attempts: Annotated[int, msgspec.Meta(ge=0, le=1000)] = 0
+    attempts: Annotated[int, msgspec.Meta(ge=0, le=MAX_MEASURED_ATTEMPTS)] = 0
     """The number of replays with the bug present, including the `reproduced` ones. The original run does not count."""
 
     def __post_init__(self) -> None:
@@ -146,22 +168,16 @@ class StoredViolation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
 
     @property
     def attempts_needed(self) -> int | None:
-        """The number of passing replays after which a case counts as fixed, or None if it never reproduced."""
-        needed = passes_needed(self, MISS_ESTIMATE)
-        return needed and min(needed, MAX_ATTEMPTS)
+        """The number of attempts that a regression test must pass, or None if the violation never reproduced.
 
-
-def passes_needed(violation: StoredViolation, miss_estimate: float) -> int | None:
-    """Return after how many passes the chance that all have missed the bug is `miss_estimate`. None without a rate.
-
-    The stored reproduction rate is only an estimate. So each pass also lowers the rate that is assumed for the next
-    replay, by Laplace's rule of succession.
-    """
-    if not violation.reproduced:
-        return None
-    chance = 1.0
-    passes = 0
-    while chance > miss_estimate:
-        chance *= (violation.attempts - violation.reproduced + passes + 1) / (violation.attempts + passes + 2)
-        passes += 1
-    return passes
+        The stored rate is only an estimate. So each pass also lowers the rate that is assumed for the next attempt, by
+        Laplace's rule of succession. The command `replay` needs more passes to confirm a fix.
+        """
+        if not self.reproduced:
+            return None
+        chance = 1.0
+        passes = 0
+        while chance > REGRESSION_MISS_CHANCE and passes < MAX_REGRESSION_ATTEMPTS:
+            chance *= (self.attempts - self.reproduced + passes + 1) / (self.attempts + passes + 2)
+            passes += 1
+        return passes

@@ -22,15 +22,11 @@ from bench.pytest_plugin.inspection import Inspection
 from bench.pytest_plugin.options import OPTIONS
 from bench.pytest_plugin.time_limits import uncaptured
 from bench.replays import case_file
-from bench.replays.reproduction import (
-    REPRODUCTION_ATTEMPTS,
-    ReplayOutcome,
-    Reproduction,
-    find_in,
-    retry,
-    why_inconclusive,
-    without_rate,
-)
+from bench.replays.answers import answer_lines
+from bench.replays.case_attempts import REPRODUCTION_ATTEMPTS, CaseAttempts, retry, why_inconclusive
+from bench.replays.rates import without_rate
+from bench.replays.reproduction import Purpose, ReplayOutcome
+from bench.replays.violations import find_in
 from bench.runs.result import Run, worst_run
 from bench.runs.runner import run_case
 from bench.runs.specs import LEFT_OUT, RunSpec, Test, WrittenSteps
@@ -79,7 +75,7 @@ def run_rounds(
     file: str | None = None,
     **options: Any,
 ) -> None:
-    """Run the fault rounds on new clusters, until the `violation` has reproduced or counts as fixed.
+    """Run the fault rounds on new clusters, as a regression test that fails if the `violation` recurs.
 
     Without a violation, one run must pass in which the last round meets its precondition. `file` defines your own
     rounds. `options` are `repeat`, `writers`, `value_bytes` and `left_out`.
@@ -99,7 +95,7 @@ def run_steps(
     steps: Test | Mapping[str, object],
     violation: StoredViolation | None = None,
 ) -> None:
-    """Run the steps on new clusters, until the `violation` has reproduced or counts as fixed.
+    """Run the steps on new clusters, as a regression test that fails if the `violation` recurs.
 
     `steps` is a function that takes the cluster, or a schedule as it appears in a case file.
     """
@@ -193,23 +189,23 @@ def _replay(item: pytest.Item, case: Case, backend: str, needed_round: str = "",
 
 
 def _verify(item: pytest.Item, case: Case, backend: str, run_once: Callable[[Case], Run], at_least: int) -> None:
-    """Pass the test if the case's violation is fixed, fail it at a violation or an error, and otherwise skip it."""
+    """Pass the test if the case's violation is not seen, fail it at a violation or an error, and otherwise skip it."""
     if backend == "live":
-        reproduction = Reproduction(case)
-        for run in reproduction.run_attempts(run_once, at_least=at_least):
+        attempts = CaseAttempts(case, Purpose.REGRESSION_TEST, min_passes=at_least)
+        for run in attempts.run_all(run_once):
             if _keeps_cluster(item.config, backend) and _ends_test(run):
                 break
     else:  # Every simulated attempt is the same, and the rate was measured on real processes.
-        reproduction = Reproduction(without_rate(case))
-        reproduction.add(run_once(case))
-    lines = reproduction.lines()
+        attempts = CaseAttempts(without_rate(case), Purpose.REGRESSION_TEST)
+        attempts.add(run_once(case))
+    lines = answer_lines(attempts.reproduction)
     summary = "\n".join(map(printable, lines))
     item.add_report_section("call", "replay", summary)
-    failed = reproduction.failed or reproduction.errors
-    _report(item, reproduction.runs, (failed or reproduction.runs)[-1], may_fail=bool(failed))
-    if reproduction.outcome is not ReplayOutcome.FIXED:
+    failed = attempts.failed or attempts.errors
+    _report(item, attempts.runs, (failed or attempts.runs)[-1], may_fail=bool(failed))
+    if attempts.reproduction.outcome is not ReplayOutcome.NOT_SEEN:
         raise UnsupportedError(summary)
-    if why_unknown := runs.report_unknown(reproduction.runs[-1]):
+    if why_unknown := runs.report_unknown(attempts.runs[-1]):
         raise UnsupportedError(why_unknown)
     item.user_properties.append(("cluster_note", printable(lines[0])))
 

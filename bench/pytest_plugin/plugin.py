@@ -6,8 +6,10 @@ project sets one of the options or has a test that uses a cluster.
 
 from __future__ import annotations
 
+import inspect
 import os
 import sys
+import traceback
 from collections.abc import Callable, Generator, Iterator
 from contextlib import ExitStack, suppress
 from functools import partial
@@ -17,6 +19,8 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 from _pytest.config import ConftestImportFailure
+
+from bench import SKIP
 
 if TYPE_CHECKING:
     from bench.cluster.cluster import Cluster
@@ -53,6 +57,8 @@ FLAGS = {
 REPLAY_OPTION = "--cluster-replay"
 REPLAY_HELP = "repeat the failed test of this run (a folder, an ID or last) until it has reproduced or counts as fixed"
 NEW_ARGUMENTS = pytest.StashKey[list[str]]()
+START_ERROR = pytest.StashKey[BaseException]()
+LISTING_OPTIONS = ("collectonly", "help", "markers", "showfixtures", "version")
 CASE_KEYS = (
     (b'"schedule"', b'"members"', b'"length_s"'),
     (b'"rounds"', b'"name"'),
@@ -91,13 +97,21 @@ def pytest_load_initial_conftests(early_config: pytest.Config, args: list[str]) 
 
 
 @pytest.hookimpl(wrapper=True, specname="pytest_load_initial_conftests")
-def pytest_defer_conftest_error(early_config: pytest.Config) -> Generator[None, None, None]:
-    """In a replay, leave a broken conftest.py to the collection, whose errors make `git bisect run` skip a commit."""
+def pytest_defer_start_error(
+    early_config: pytest.Config, parser: pytest.Parser, args: list[str]
+) -> Generator[None, None, None]:
+    """In a replay, keep an error of a conftest.py or of the options for `pytest_set_replay_status`."""
+    source = early_config.known_args_namespace.cluster_replay
     try:
         yield
-    except ConftestImportFailure:
-        if not early_config.known_args_namespace.cluster_replay:
+        _, unknown = parser.parse_known_and_unknown_args(args) if source else (None, ())
+        if unknown:
+            raise pytest.UsageError(f"unrecognized arguments: {' '.join(unknown)}")
+    except (Exception, SystemExit) as error:
+        if not source:
             raise
+        early_config.stash[START_ERROR] = error
+        args[:] = [f"{REPLAY_OPTION}={source}"]
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -107,6 +121,35 @@ def pytest_cmdline_main(config: pytest.Config) -> int | None:
     if capture := config.pluginmanager.getplugin("capturemanager"):
         capture.stop_global_capturing()
     return pytest.main(config.stash[NEW_ARGUMENTS], config.invocation_params.plugins)
+
+
+@pytest.hookimpl(tryfirst=True, specname="pytest_cmdline_main")
+def pytest_raise_start_error(config: pytest.Config) -> None:
+    if START_ERROR in config.stash:
+        raise config.stash[START_ERROR]
+
+
+@pytest.hookimpl(wrapper=True, specname="pytest_cmdline_main")
+def pytest_set_replay_status(config: pytest.Config) -> Generator[None, int, int]:
+    """Exit with the status of a replay's answer. Without an answer, let `git bisect run` skip the commit.
+
+    It would take any of pytest's own statuses for a good or a bad commit, although no attempt has run.
+    """
+    runs_nothing = any(config.getoption(name, False) for name in LISTING_OPTIONS)
+    if not config.getoption("cluster_replay") or runs_nothing or hasattr(config, "workerinput"):
+        return (yield)
+    try:
+        status = yield
+    except pytest.UsageError as error:
+        print("ERROR:", *error.args, file=sys.stderr)
+        return SKIP
+    except (Exception, SystemExit) as error:  # noqa: BLE001  A conftest.py or a plugin can raise anything.
+        traceback.print_exception(error.__cause__ if isinstance(error, ConftestImportFailure) else error)
+        return SKIP
+    if NEW_ARGUMENTS in config.stash:
+        return status
+    answer = getattr(config.pluginmanager.get_plugin(REPLAY_OPTION), "answer", None)
+    return answer[0] if answer else SKIP
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -151,10 +194,9 @@ def _load(config: pytest.Config) -> Options:
         config.stash[TIME_LIMITS] = TimeLimits(_runs_of, _runs_around)
         config.pluginmanager.register(config.stash[TIME_LIMITS])
         if failed := config.stash[OPTIONS].replay:
-            from bench.pytest_plugin.replay import REPLAY, Replay
+            from bench.pytest_plugin.replay import Replay
 
-            config.stash[REPLAY] = Replay(config, failed)
-            config.pluginmanager.register(config.stash[REPLAY])
+            config.pluginmanager.register(Replay(config, failed), REPLAY_OPTION)
         config.stash[DURATIONS] = Durations()
         config.pluginmanager.register(config.stash[DURATIONS])
     return config.stash[OPTIONS]
@@ -222,7 +264,7 @@ def run_rounds(request: pytest.FixtureRequest, cluster_system: str | Path, clust
 
 @pytest.fixture
 def run_steps(request: pytest.FixtureRequest, cluster_system: str | Path, cluster_seed: int) -> Callable[..., None]:
-    """A function that runs the steps of a failure on new clusters, until it has reproduced or counts as fixed."""
+    """A function that runs the steps of a failure on new clusters, and fails the test if that recurs."""
     from bench.pytest_plugin import cases
 
     return partial(cases.run_steps, request.node, _cluster_arguments(request, cluster_system, cluster_seed))
@@ -231,11 +273,15 @@ def run_steps(request: pytest.FixtureRequest, cluster_system: str | Path, cluste
 def _start(
     request: pytest.FixtureRequest, exits: ExitStack, system: str | Path, seed: int, /, *nodes: int, **overrides: Any
 ) -> Cluster:
+    from bench.pytest_plugin.attempts import ATTEMPT
     from bench.pytest_plugin.durations import DURATIONS, Part
     from bench.pytest_plugin.runs import ClusterRun, SharedClusterRun, as_test_outcome
     from bench.pytest_plugin.time_limits import TIME_LIMITS
 
     arguments = _cluster_arguments(request, system, seed, *nodes, **overrides)
+    attempt = request.config.stash.get(ATTEMPT, None)
+    if attempt and inspect.stack(0)[1].filename.endswith("conftest.py"):  # A fixture has called `cluster_factory`.
+        attempt.suite_arguments.append(overrides)
     run_class = SharedClusterRun if isinstance(request.node, pytest.Module) else ClusterRun
     with as_test_outcome(), request.config.stash[DURATIONS].timing(Part.START):
         run = exits.enter_context(run_class(request.node, **arguments).started())

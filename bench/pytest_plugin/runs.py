@@ -24,10 +24,12 @@ from bench.core.errors import UnsupportedError
 from bench.core.evidence import Evidence
 from bench.core.verdict import CheckResult, Verdict, count_waivers
 from bench.pytest_plugin import reporting
+from bench.pytest_plugin.attempts import ATTEMPT
 from bench.pytest_plugin.inspection import Inspection
 from bench.pytest_plugin.options import NO_SEEDED_BUG, OPTIONS, PREFIX, with_own_settings
-from bench.pytest_plugin.replay import REPLAY, record_run
+from bench.pytest_plugin.replay import record_run
 from bench.pytest_plugin.time_limits import STDERR, TIME_LIMITS, uncaptured
+from bench.replays.failed_test import PytestRecord, write_record
 from bench.report.brief import early_brief
 from bench.report.terminal import reason_and_advice
 from bench.runs import store
@@ -105,13 +107,14 @@ def spec_of_marker(
     marked = Requirements(name=owner.name, **arguments)
     backend = options.backend or "live"
     fetch(owner.config, chosen, backend)
+    attempt = owner.config.stash.get(ATTEMPT, None)
     required = replace(
         marked,
         profile=require_known("profile", options.profile or str(marked.profile), PROFILES),
         seeded_bug=chosen_seeded_bug(owner.config, marked.seeded_bug),
         timeout_scale=options.timeout_scale or marked.timeout_scale,
         settings=with_own_settings(options.settings, marked.settings),
-        seed=marked.seed + (owner.config.stash[REPLAY].seed_offset if options.replay else 0),
+        seed=marked.seed + (attempt.seed_offset if attempt else 0),
     )
     if required.seeded_bug:
         require_known("seeded bug", required.seeded_bug, BUGS)
@@ -138,7 +141,7 @@ class ClusterRun:
         self._reported_waivers = Counter[str]()
         self._reported_exceptions = 0
         self._subtest_error: BaseException | None = None
-        self._tests: list[tuple[str, int]] = []
+        self._tests: list[tuple[pytest.Item, int]] = []
         """For a shared cluster, `PytestRecord.tests`."""
         self._left_by_fixture: dict[str, list[str]] = {}
         """The faults, applications and clients that each fixture of a class or module has left running."""
@@ -166,7 +169,13 @@ class ClusterRun:
             announce = self._exits.enter_context(announcing(self._owner, self._spec.manifest.backend))
             spec = replace(self._spec, diagnose=self._options.diagnose, announce=announce)
             spec = replace(spec, serving=self._inspection.serving)
+            if attempt := self._config.stash.get(ATTEMPT, None):
+                spec = replace(spec, announce=lambda _folder, _evidence, found: self._note_certain([found]))
+                if attempt.may_cut_short:
+                    spec = replace(spec, is_wanted=self._note_certain)
             self._session = self._exits.enter_context(open_run(spec, self._options.runs, on_failure))
+            if attempt:  # Even if it is interrupted, its run must not pass for a new failure.
+                write_record(self._session.folder, PytestRecord(replay_of=attempt.failed.source))
             try:
                 self.cluster = self._session.started_cluster()
             except Exception:
@@ -174,6 +183,11 @@ class ClusterRun:
                 raise
             yield self
             self._finish_at_teardown()
+
+    def _note_certain(self, results: Sequence[CheckResult]) -> bool:
+        """Pass final results to the attempt of a replay, if any, from any thread. Return whether the test may end."""
+        attempt = self._config.stash.get(ATTEMPT, None)
+        return attempt is not None and attempt.note_certain(self._spec.manifest, results, self._session.evidence_so_far)
 
     @existing_folder()
     def _finish_at_teardown(self) -> None:
@@ -264,6 +278,8 @@ class ClusterRun:
     def _conclude(self, item: pytest.Item, error: BaseException | None) -> None:
         session = self._session
         outcome = session.end_test(error or self._subtest_error)
+        if outcome.verdict.is_failure and self._note_certain([outcome, *self.cluster.backend.fail_fast.certain]):
+            session.skip_recovery()
         since_s = session.checked_until_s
         run = session.check_test()
         if error is None and run.verdict.is_failure:
@@ -279,7 +295,7 @@ class ClusterRun:
         may_fail = error is None or outcome.verdict is Verdict.SKIPPED
         if item is not self._owner:
             failures = sum(result.check == OUTCOME and result.verdict.is_failure for result in run.results)
-            self._tests.append((reporting.name_in_file(item), failures))
+            self._tests.append((item, failures))
         report(item, run, session.evidence_so_far, may_fail=may_fail, since_s=since_s, tests=self._tests)
         why_skipped = report_unknown(run, skips=self._skips_inconclusive(item)) if may_fail else ""
         if outcome.verdict is Verdict.SKIPPED and not isinstance(error, pytest.skip.Exception):
@@ -369,7 +385,7 @@ def announcing(owner: pytest.Item | pytest.Module, backend: str) -> Iterator[Ann
     If pytest is asked for little output, the explanation is one line.
     Yields None for a simulated test, which ends soon enough, and for one that is expected to fail, as in a replay.
     """
-    if backend != "live" or owner.get_closest_marker("xfail") or REPLAY in owner.config.stash:
+    if backend != "live" or owner.get_closest_marker("xfail") or owner.config.stash[OPTIONS].replay:
         yield None
         return
     is_terse = owner.config.getoption("verbose", 0) < 0 or owner.config.getoption("tbstyle", "") in ("no", "line")
@@ -454,7 +470,7 @@ def report(
     *,
     may_fail: bool,
     since_s: float = 0.0,
-    tests: Sequence[tuple[str, int]] = (),
+    tests: Sequence[tuple[pytest.Item, int]] = (),
 ) -> None:
     """Attach the worst check result to the report of the test that began at `since_s`.
 

@@ -1,8 +1,9 @@
 """The repetition of a stored failure, and the answer whether it is fixed.
 
-* `reproduction`: repeated attempts that decide whether a stored violation is fixed.
-* `case_file`, `interactive`: the case that a user names, and the case recorded from `up`.
-* `failed_test`, `places`, `build`: the test that has failed in a run, where it failed, and on which code.
-  `repetition` and `shared_attempts` count the attempts of its replay.
+* `reproduction`: the one rule. It decides from the plain values of `records`, and `answers` words its answer.
+* `violations`, `rates`, `places`: the recognition of a stored violation in another run, and how often it recurs.
+* `build`, `project`: the code on which a failure occurred, and its state in Git.
+* `case_attempts`: the attempts of a case. `case_file` loads one, and `interactive` records one from `up`.
+* `shared_attempts`: the attempts of a test, across pytest's workers. `failed_test` finds that test in a run.
 * `scenario_replay`: the replay of a known bug's pytest file.
 """

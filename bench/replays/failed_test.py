@@ -10,15 +10,17 @@ import shlex
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path
+from typing import Self
 
 import msgspec
 
+from bench.core.build import Build
 from bench.core.coverage import Coverage
 from bench.core.verdict import CheckResult, by_precedence
-from bench.core.violation import StoredViolation
-from bench.replays.build import Build
-from bench.replays.places import Place, located
-from bench.replays.reproduction import find_in, stored_violation
+from bench.core.violation import FailureSignature, Place, StoredViolation
+from bench.replays.places import in_sources, located, migrated, place_of
+from bench.replays.records import Failure, Measurement, Progress
+from bench.replays.violations import find_in, stored_violation
 from bench.runs import store
 from bench.runs.checking import OUTCOME
 from bench.runs.manifest import Manifest
@@ -78,17 +80,6 @@ def replay_arguments(run: StoredRun, folder: Path, test: str = "") -> list[str]:
     return ["pytest", f"--cluster-replay={source}", *target, *own_system]
 
 
-class Measurement(msgspec.Struct, frozen=True, kw_only=True):
-    """How often a test's failure has recurred under some options."""
-
-    test: str
-    options: dict[str, str]
-    """The options that affect the rate, such as the backend."""
-    violation: StoredViolation
-    builds: tuple[Build, ...] = ()
-    """The builds on which it has recurred."""
-
-
 class PytestRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The content of a run's pytest.json. A run without that file has the defaults."""
 
@@ -97,7 +88,10 @@ class PytestRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     """The name of each test that has used a shared cluster, and how many of the run's failed outcomes are its own."""
     replay_of: str = ""
     """For an attempt of a replay, the source that it replayed, as `FailedTest.source` has it."""
+    parameters: dict[str, str] = {}
+    """A hash of the values of each test's parameters, by its name."""
     measurements: tuple[Measurement, ...] = ()
+    unfinished: tuple[Progress, ...] = ()
 
 
 def read_record(folder: Path) -> PytestRecord:
@@ -109,6 +103,14 @@ def read_record(folder: Path) -> PytestRecord:
 def write_record(folder: Path, record: PytestRecord) -> None:
     """Store the record of the run in `folder`. Raises OSError."""
     store.write_json(folder / store.PYTEST, record)
+
+
+def store_failure(folder: Path, failure: Failure) -> None:
+    """Store what a replay has found out about one of the tests of the run in `folder`. Raises OSError and UserError."""
+    record = read_record(folder)
+    measurements = (*(each for each in record.measurements if each.test != failure.test), *failure.measurements)
+    unfinished = (*(each for each in record.unfinished if each.test != failure.test), *failure.unfinished)
+    write_record(folder, msgspec.structs.replace(record, measurements=measurements, unfinished=unfinished))
 
 
 class FailedTest(msgspec.Struct, frozen=True, kw_only=True):
@@ -141,6 +143,26 @@ class FailedTest(msgspec.Struct, frozen=True, kw_only=True):
         return [
             replace(each, signature=wanted.signature) if each.verdict == wanted.verdict else each for each in results
         ]
+
+    def in_sources(self, files: Iterable[str]) -> Self:
+        """Return the failure as it would appear in these `files`, in which its statement may have moved."""
+        if self.place is None:
+            return self
+        place = in_sources(self.place, files)
+        signature = FailureSignature(str(place)) if self.is_own else self.violation.signature
+        violation = msgspec.structs.replace(self.violation, signature=signature)
+        return msgspec.structs.replace(self, place=place, violation=violation)
+
+    @property
+    def failure(self) -> Failure:
+        return Failure(
+            violation=self.violation,
+            test=self.name,
+            build=self.record.build,
+            plan=self.manifest.plan,
+            measurements=tuple(each for each in self.record.measurements if each.test == self.name),
+            unfinished=tuple(each for each in self.record.unfinished if each.test == self.name),
+        )
 
     @property
     def source(self) -> str:
@@ -193,7 +215,7 @@ def _is_only_interrupted(run: StoredRun) -> bool:
 
 def _results_of(run: StoredRun) -> tuple[CheckResult, ...]:
     results = run.results()
-    return results.all if results else ()
+    return tuple(map(migrated, results.all)) if results else ()
 
 
 def _failure_in(run: StoredRun, test: str) -> FailedTest:
@@ -208,8 +230,8 @@ def _failure_in(run: StoredRun, test: str) -> FailedTest:
         problem = f"it has no failure{f' of {test}' if test else ''}" if run.manifest.verdict else "it has not ended"
         raise UserError(f"cannot replay {run.id}: {problem}; to run its test again: {command}")
     worst, *others = by_precedence(failures[name])
-    is_own = Place.of(worst) is not None
-    place = Place.of(worst) or next((Place.of(other) for other in others if other.check == OUTCOME), None)
+    is_own = place_of(worst) is not None
+    place = place_of(worst) or next((place_of(other) for other in others if other.check == OUTCOME), None)
     (worst,) = located([worst], place)
     names = list(failures)
     return FailedTest(

@@ -7,7 +7,7 @@ from bench.core.case import Case
 from bench.core.coverage import Coverage
 from bench.core.steps import Steps
 from bench.core.verdict import UNDECIDED, Verdict, first_violation, worst
-from bench.replays.reproduction import stored_violation
+from bench.replays.violations import stored_violation
 from bench.runs import checking, store
 from bench.runs.manifest import RunKind
 from bench.runs.private_files import write_atomically

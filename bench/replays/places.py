@@ -1,63 +1,51 @@
-"""The source location of a test's failure, which distinguishes failures in a replay.
+"""The places of a test's own failures, by which a replay tells them apart.
 
 Each violation of a check has its own failure signature. All failures of the test itself would share one signature, so a
-replay derives theirs from the location.
+replay derives theirs from the `Place` of the exception.
 """
 
 import linecache
 import re
 from collections.abc import Iterable
 from dataclasses import replace
-from typing import Self
 
 import msgspec
 
 from bench.core.verdict import CheckResult, Verdict
-from bench.core.violation import FailureSignature
+from bench.core.violation import FailureSignature, Place
 from bench.runs.checking import CRASHED, OUTCOME
-from bench.runs.outcomes import FAILED_WAIT, TIME_LIMIT
+from bench.runs.outcomes import HANG, PLACE_KINDS
 
-LOCATION = re.compile(r"([^:/]+\.py):(\d+) (\w*)")
-"""The start of an outcome's reason: the file, the line, and the type of an exception."""
-MAX_SHOWN = 70
+OLD_LOCATION = re.compile(r"([^:/]+\.py):(\d+) (?:[\w.]*\.)?(\w*)")
+"""The start of an outcome's reason in a run without places: the file, the line, and the type of an exception."""
 
 
-class Place(msgspec.Struct, frozen=True):
-    file: str
-    """The file's name without its folder, or "" for an error outside the user's code."""
-    line: int
-    """0 if any line may have the statement, because the file has been edited."""
-    statement: str
-    """The first line of the statement, or the start of the message for an error outside the user's code."""
-    kind: str = ""
-    """The type of an exception, or "timeout" or "hang"."""
+def place_of(result: CheckResult) -> Place | None:
+    """Return the place of a test's failed outcome or of an ERROR. None for any other result."""
+    if not (result.verdict is Verdict.ERROR or (result.verdict is Verdict.FAILED and result.check == OUTCOME)):
+        return None
+    problem, _, _ = result.reason.partition(": ")
+    return result.place or Place("", 0, re.sub(r"\d+", "N", problem))
 
-    @classmethod
-    def of(cls, result: CheckResult) -> Self | None:
-        """Return the place of a test's failed outcome or of an ERROR. None for any other result."""
-        if not (result.verdict is Verdict.ERROR or (result.verdict is Verdict.FAILED and result.check == OUTCOME)):
-            return None
-        location = LOCATION.match(result.reason)
-        if not location:
-            problem, _, _ = result.reason.partition(": ")
-            return cls("", 0, re.sub(r"\d+", "N", problem))
-        file, line, word = location.groups()
-        source = re.search(rf'(?m)(?:^>|{re.escape(file)}", line {line},.*\n) +(.*)', "\n".join(result.details))
-        kind = {CRASHED: word, FAILED_WAIT: "timeout", TIME_LIMIT: "hang"}.get(result.rule, "")
-        return cls(file, int(line), source[1].strip() if source else "", kind)
 
-    def in_sources(self, files: Iterable[str]) -> Self:
-        """Return the place without its line, unless one of the `files` still has the statement there."""
-        lines = (linecache.getline(file, self.line) for file in files if file.endswith(f"/{self.file}"))
-        is_unmoved = any(line.strip() == self.statement for line in lines)
-        return self if is_unmoved else msgspec.structs.replace(self, line=0)
+def migrated(result: CheckResult) -> CheckResult:
+    """Return a stored result with its place. A run from before places were stored has it only in the result's text."""
+    location = OLD_LOCATION.match(result.reason)
+    if result.place or not location:
+        return result
+    file, line, word = location.groups()
+    source = re.search(rf'(?m)(?:^>|{re.escape(file)}", line {line},.*\n) +(.*)', "\n".join(result.details))
+    kind = PLACE_KINDS.get(result.rule, "")
+    if result.rule == CRASHED:
+        kind = HANG if "did not finish" in result.reason and word == "the" else word
+    return replace(result, place=Place(file, int(line), source[1].strip() if source else "", kind))
 
-    def includes(self, other: "Place") -> bool:
-        return other == msgspec.structs.replace(self, line=self.line or other.line)
 
-    def __str__(self) -> str:
-        where = f"{self.file}:{self.line}" if self.line else self.file
-        return " ".join(filter(None, (self.kind and f"{self.kind} at", where, self.statement[:MAX_SHOWN])))
+def in_sources(place: Place, files: Iterable[str]) -> Place:
+    """Return the place without its line, unless one of the `files` still has the statement there."""
+    lines = (linecache.getline(file, place.line) for file in files if file.endswith(f"/{place.file}"))
+    is_unmoved = any(line.strip() == place.statement for line in lines)
+    return place if is_unmoved else msgspec.structs.replace(place, line=0)
 
 
 def located(results: Iterable[CheckResult], wanted: Place | None) -> list[CheckResult]:
@@ -67,7 +55,7 @@ def located(results: Iterable[CheckResult], wanted: Place | None) -> list[CheckR
     """
     revised = []
     for result in results:
-        place = Place.of(result)
+        place = place_of(result)
         if place and wanted and wanted.includes(place):
             result = replace(result, verdict=Verdict.FAILED, signature=FailureSignature(str(wanted)))
         elif place and result.verdict is Verdict.FAILED:

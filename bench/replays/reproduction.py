@@ -1,63 +1,66 @@
-"""The rule that decides from repeated attempts whether a stored violation reproduces or is fixed."""
+"""The one rule that decides from repeated attempts whether a stored failure recurs or is fixed.
 
+Passes mean something only beside a rate. A case comes with the rate that shrinking has measured. A test does not, so
+its first replay measures that, and goes on after a failure. A rate holds for the conditions and the sources on which it
+was measured, so the choice between measuring and proving is final only once an attempt has reported its build.
+
+A simulated run is the same every time, and almost any change of the code changes its timing. A pass with the failure's
+own seed therefore proves little. Only the attempt 0 has that seed, and it counts towards neither the rate nor the
+passes. The others have new seeds, which are the same in every replay.
+"""
+
+import itertools
 import math
-import statistics
-from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Sequence
-from enum import StrEnum
-from typing import Any, TypeVar
+from collections.abc import Collection, Iterable, Sequence
+from enum import Enum, StrEnum, auto
+from functools import cache
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from bench.checkers.fault_coverage import some_fault_hit
-from bench.core.analysis.periods import likely_round
-from bench.core.case import Case, Rounds
-from bench.core.coverage import Coverage, RoundResult
-from bench.core.verdict import Anomaly, CheckResult, Verdict, by_precedence, distinct_violations, signature
-from bench.core.violation import CONNECTED, ISOLATED, Precondition, StoredViolation, is_covered
+from bench import SKIP
+from bench.core.build import LABEL_VARIABLE, Build
+from bench.core.verdict import CheckResult, Verdict, by_precedence, combined, distinct_violations, signature
+from bench.core.violation import MAX_MEASURED_ATTEMPTS, StoredViolation, is_covered
+from bench.replays.rates import with_attempts
+from bench.replays.records import Attempt, Conditions, Failure, Measurement, Progress
+from bench.replays.violations import find_in
 from bench.runs.checking import OUTCOME
 from bench.runs.outcomes import FAILED_WAIT
-from bench.runs.result import Run
 from bench.runs.specs import LEFT_OUT
-from faults.phrases import counted
+from faults.phrases import some_of
 
-SKIP = 125
-"""The exit status for which `git bisect run` skips a commit."""
+ONE_MISS_IN = 100
+"""At most one in this many replays of a bug that is still there may say "fixed"."""
+ENOUGH_FAILURES = 5
+"""A measurement ends at this many failures, or else after `MEASURING_ATTEMPTS`."""
+MEASURING_ATTEMPTS = {"live": 30, "simulated": 300}
+MAX_VIOLATIONS = 15
+"""A measurement also ends at this many violations of any kind."""
 MAX_INCONCLUSIVE_ATTEMPTS = 4
 """A replay gives up after this many consecutive inconclusive attempts."""
-REPRODUCTION_ATTEMPTS = 10
-"""The most attempts to make a case fail again, for shrinking it or for keeping its cluster."""
 UNMEASURED_ATTEMPTS = 3
 """The attempts for a case without a reproduction rate. They can show the bug, but not its fix."""
+MAX_UNFINISHED = 8
+"""The number of interrupted replays of a failure that can be continued."""
+HANG_FACTOR = 3
+"""An interrupted attempt may have had the bug if it had run this many times as long as any other."""
 NO_RATE = (
     "a case that did not reproduce its bug with these options cannot confirm a fix; `shrink` it with the bug present"
 )
 
-T = TypeVar("T")
 
-
-def retry(
-    run_once: Callable[[], T],
-    attempts: int,
-    *,
-    until: Callable[[T], object],
-    inconclusive_reason: Callable[[T], str | None] | None = None,
-) -> Iterator[T]:
-    """Yield the results of `run_once`, up to `attempts` times or until one satisfies `until`.
-
-    An attempt with an `inconclusive_reason` does not count. `MAX_INCONCLUSIVE_ATTEMPTS` in a row end the loop.
-    """
-    inconclusive = 0
-    while attempts > 0 and inconclusive < MAX_INCONCLUSIVE_ATTEMPTS:
-        result = run_once()
-        yield result
-        if until(result):
-            return
-        if inconclusive_reason and inconclusive_reason(result):
-            inconclusive += 1
-        else:
-            inconclusive = 0
-            attempts -= 1
+class Purpose(Enum):
+    REGRESSION_TEST = auto()
+    """Look for the failure in `StoredViolation.attempts_needed` attempts, and claim no fix."""
+    PROOF = auto()
+    """Confirm a fix by the stored rate."""
+    MEASUREMENT_OR_PROOF = auto()
+    """Measure the rate if none holds for the build and the conditions, or else confirm a fix."""
+    INSPECTION = auto()
+    """As before, but end at the first failure, and store no attempt, because the user may interfere."""
+    ORIGINAL = auto()
+    """Let the case from before shrinking pass once, because shrinking can swap one bug for another."""
 
 
 class ReplayOutcome(StrEnum):
@@ -65,328 +68,407 @@ class ReplayOutcome(StrEnum):
     FAILED = "failed"
     """An attempt had another violation."""
     FIXED = "fixed"
+    NOT_SEEN = "not seen"
+    """A regression test has passed."""
     INCONCLUSIVE = "inconclusive"
 
 
-def stored_violation(result: CheckResult, coverage: Coverage, ignored: Collection[str] = ()) -> StoredViolation:
-    """Convert a violation to the form that a case file stores. `coverage` supplies the round that likely caused it."""
-    likely = likely_round(result, coverage.rounds)
-    name = likely.round.name if likely else ""
-    verdict: Any = result.verdict.value
-    return StoredViolation(
-        verdict=verdict,
-        signature=signature(result),
-        reason=result.reason,
-        precondition=result.precondition,
-        cause_hash=result.cause_hash,
-        round=name,
-        needs_precondition=_needs_precondition(_executions(coverage, name), default=True),
-        ignored=tuple(ignored),
-    )
+def passes_needed(rate: StoredViolation) -> int | None:
+    """Return after how many passes a violation with this measured rate counts as fixed, or None if it never recurred.
 
-
-def find_in(results: Sequence[CheckResult], wanted: StoredViolation) -> CheckResult | None:
-    """Return the result that reproduces the `wanted` violation (same verdict, symptom and cause), or None.
-
-    The same name always counts, and wins. Side effects (`is_secondary`) count only if nothing else has that verdict.
+    This is Fisher's exact test. If nothing was fixed, all attempts are alike, and the failures are as likely to be in
+    any of them. Passes are added until the chance that all failures fell into the measurement is 1 in `ONE_MISS_IN`.
+    That holds at every true rate. An estimate of the rate would not do, because a lucky measurement overstates it.
     """
-    name = str(wanted.signature)
-    violations = [result for result in by_precedence(results) if result.verdict == wanted.verdict]
-    primary = [result for result in violations if not result.is_secondary] or violations
-    if same_name := next((found for found in primary if str(signature(found)) == name), None):
-        return same_name
-    alike = (found for found in primary if _has_symptom(found, wanted) and _has_cause(found, wanted))
-    return next((found for found in alike if not is_covered(str(signature(found)), wanted.ignored)), None)
+    return _passes_needed(rate.reproduced, rate.attempts) if rate.reproduced else None
 
 
-def _has_symptom(result: CheckResult, wanted: StoredViolation) -> bool:
-    found = signature(result)
-    if wanted.signature.symptom == Anomaly.LOST_OR_STALE:
-        return result.anomaly in (Anomaly.LOST_OR_STALE, Anomaly.LOST_WRITE, Anomaly.STALE_READ)
-    if wanted.cause_hash and result.cause_hash == wanted.cause_hash and not found.faults:
-        return True  # Whether it is called "no writes" or "no recovery" depends only on when the outage began.
-    return found.symptom == wanted.signature.symptom
+@cache
+def _passes_needed(failures: int, attempts: int) -> int:
+    enough = ONE_MISS_IN * math.comb(attempts, failures)
+    return next(passes for passes in itertools.count(1) if math.comb(attempts + passes, failures) >= enough)
 
 
-def _has_cause(result: CheckResult, wanted: StoredViolation) -> bool:
-    """Return whether `result` can have the same cause as `wanted`: they share a place, a fault or a cause hash."""
-    found = signature(result)
-    faults = wanted.signature.faults
-    if wanted.signature.place in (ISOLATED, CONNECTED):
-        return found.place == wanted.signature.place
-    if result.verdict is Verdict.OUTAGE:
-        has_same_cause_hash = bool(wanted.cause_hash) and result.cause_hash == wanted.cause_hash
-        # A busy machine causes outages without a fault, and another bug may cause one at the final restart.
-        if not found.faults or ("kill" not in faults and _follows_restart(result)):
-            return has_same_cause_hash or not (faults or found.faults)
-    return not (faults and found.faults) or not set(faults).isdisjoint(found.faults)
+def why_undecided(results: Sequence[CheckResult]) -> str | None:
+    """Return the result that keeps a run without a violation from counting as a pass, as a phrase, or None."""
+    is_skipped = combined(results) is Verdict.SKIPPED
+    for result in by_precedence(results):
+        is_unfinished = result.check == OUTCOME and result.verdict is not Verdict.VALID
+        if result.verdict in (Verdict.UNKNOWN, Verdict.ERROR) or is_unfinished or result.rule == LEFT_OUT or is_skipped:
+            return f"{result.check}: {result.reason}"
+    return None
 
 
-def _follows_restart(outage: CheckResult) -> bool:
-    """Return whether requests went unserved after a kill, although no fault was active any more."""
-    found = outage.precondition
-    return found is not None and bool(found.requests) and "kill" in found.faults and not found.during
+class CheckedAttempt(NamedTuple):
+    """An attempt, with its meaning for the stored failure."""
 
+    attempt: Attempt
+    recurrence: CheckResult | None
+    violations: list[CheckResult]
+    """All its violations that are not ignored."""
+    error: CheckResult | None
+    why_inconclusive: str | None
+    is_sample: bool
+    """Whether it counts towards a rate. One that has missed the precondition does, because a later one may too."""
 
-def with_rate(case: Case, runs: Sequence[Run], unfinished: int = 0) -> Case:
-    """Return the case with the reproduction rate, precondition and repeat count measured in its replays, `runs`.
-
-    A further `unfinished` replays count as passed.
-    """
-    wanted = case.violation
-    assert wanted is not None
-    failed = [(run, check_result) for run in runs if (check_result := find_in(run.results, wanted))]
-    # If any replay passed, an early failure was luck, and fewer repetitions would fail less often than measured.
-    if isinstance(case.body, Rounds) and failed and len(failed) == len(runs) + unfinished:
-        case = case.repeated(max(_failed_repetition(check_result, run, case.body) for run, check_result in failed))
-    return case.with_violation(with_measured_rate(wanted, runs, unfinished))
-
-
-def with_measured_rate(wanted: StoredViolation, runs: Sequence[Run], unfinished: int = 0) -> StoredViolation:
-    """Return the violation with the reproduction rate and the precondition measured in `runs`, as for `with_rate`."""
-    failed = [(run, check_result) for run in runs if (check_result := find_in(run.results, wanted))]
-    executions = [result for run, _ in failed for result in _executions(run.coverage, wanted.round)]
-    needs_precondition = _needs_precondition(executions, default=wanted.needs_precondition)
-    seen = [*(check_result.precondition for _, check_result in failed), wanted.precondition]
-    if preconditions := [precondition for precondition in seen if precondition]:
-        wanted = replace(wanted, precondition=_common_precondition(preconditions))
-    attempts = len(runs) + unfinished
-    return replace(wanted, needs_precondition=needs_precondition, reproduced=len(failed), attempts=attempts)
-
-
-def _common_precondition(preconditions: Sequence[Precondition]) -> Precondition:
-    """Merge the conditions under which several runs failed: take the most frequent, with only the faults all share."""
-    usual = statistics.mode(preconditions)
-    faults = tuple(kind for kind in usual.faults if all(kind in other.faults for other in preconditions))
-    during = tuple(kind for kind in usual.during if all(kind in other.during for other in preconditions))
-    return replace(usual, faults=faults, during=during)
-
-
-def without_rate(case: Case) -> Case:
-    """Return the case without its reproduction rate. A replay under other options then cannot claim a fix."""
-    return case.with_violation(case.violation and replace(case.violation, reproduced=0, attempts=0))
-
-
-def with_repeat(case: Case, times: int) -> Case:
-    """Return the case set to repeat its faults `times` times per run. Fewer repeats clear its reproduction rate."""
-    if isinstance(case.body, Rounds) and times < case.body.repeat:
-        case = without_rate(case)
-    return case.repeated(times)
-
-
-def _executions(coverage: Coverage, round_name: str) -> list[RoundResult]:
-    return [result for result in coverage.results if result.ended.round.name == round_name]
-
-
-def _needs_precondition(failed: Sequence[RoundResult], *, default: bool) -> bool:
-    """Return whether the bug needs its round (fault scenario) to create the state that the round aims for.
-
-    `failed` has that round's results in the runs that reproduced the bug. False if all completed without that state.
-    Rounds that stopped at the violation are ignored, and `default` is returned if none remains.
-    """
-    executions = [result for result in failed if not result.ended.stopped_at_violation]
-    return any(result.ended.missed or not result.unmet_precondition for result in executions) if executions else default
-
-
-def _failed_repetition(result: CheckResult, run: Run, body: Rounds) -> int:
-    """Return the repetition of the round list, counted from 1, in which the violation `result` was detected."""
-    begun = sum(result.at_s is None or ended.since_s <= result.at_s for ended in run.coverage.rounds)
-    return max(1, math.ceil(begun / len(body.rounds)))
-
-
-def why_inconclusive(run: Run, round_name: str, *, needs_precondition: bool = True) -> str | None:
-    """Return why the run cannot count as evidence that a bug is fixed, or None if it can.
-
-    The round `round_name`, if given, must complete and, with `needs_precondition`, create the state that it tests.
-    """
-    executions = _executions(run.coverage, round_name)
-    reasons = [result.unmet_precondition if needs_precondition else result.ended.missed for result in executions]
-    if executions and all(reasons):
-        return f"{round_name}: {reasons[-1]}"
-    if round_name and not executions:
-        return f"{round_name} was not run: {run.decisive.reason}"
-    for check_result in by_precedence(run.results):
-        has_no_fault = check_result.check == some_fault_hit.__name__ and not run.coverage.injected
-        lacks_evidence = check_result.verdict is Verdict.UNKNOWN and not has_no_fault
-        is_undecided = lacks_evidence or check_result.verdict is Verdict.ERROR
-        is_unfinished = check_result.check == OUTCOME and check_result.verdict is not Verdict.VALID
-        if is_undecided or is_unfinished or check_result.rule == LEFT_OUT or run.verdict is Verdict.SKIPPED:
-            return f"{check_result.check}: {check_result.reason}"
-    return run.missed
+    @property
+    def is_pass(self) -> bool:
+        return self.is_sample and not (self.recurrence or self.violations or self.why_inconclusive)
 
 
 class Reproduction:
-    """A series of replays that decides whether the violation stored in a case still occurs or is fixed.
+    """The attempts of one replay of `failure`, how many more it needs, and its answer. `add` reports each attempt.
 
-    It is fixed after `needed` replays pass under the conditions that triggered it; by default, as many as its
-    reproduction rate requires. Shrinking can swap one bug for another, so the unshrunk case must then pass once too.
-    Any other violation is a failure too, unless its signature is in `ignored`, or the case's search ignored it.
-
-    `replay`, a case file under pytest, a generated test and ``--cluster-replay`` all take their result from this class.
-    The last has no case, so its `source` is the violation itself.
+    `conditions` are those that are known before the first attempt. Any other violation is a failure too, unless its
+    signature is in `ignored`, or the case's search ignored it. `original` is the violation of the case from before
+    shrinking. At least `min_passes` attempts must pass.
     """
 
     def __init__(
-        self, source: Case | StoredViolation, ignored: Collection[str] = (), needed: int | None = None
+        self,
+        failure: Failure,
+        purpose: Purpose,
+        conditions: Conditions | None = None,
+        *,
+        ignored: Collection[str] = (),
+        original: StoredViolation | None = None,
+        min_passes: int = 1,
     ) -> None:
-        case = source if isinstance(source, Case) else None
-        violation = source.violation if isinstance(source, Case) else source
-        assert violation is not None
-        self._case = case
-        self._violation = replace(violation, ignored=(*violation.ignored, *ignored))
-        self._ignored = self._violation.ignored
-        self._needed = needed or violation.attempts_needed
-        self.objection = "" if self._needed else NO_RATE
-        """Why no number of passes can confirm a fix, or ""."""
-        self._original = Reproduction(case.original, ignored, needed=1) if case and case.original else None
-        self._runs: list[Run] = []
-        self._own_reproduced: list[Run] = []
-        self._own_violated: list[Run] = []
-        self._reasons: list[str | None] = []
-        """For each run, why it is inconclusive, or None."""
+        self.failure = failure
+        self.purpose = purpose
+        self.conditions = conditions or {}
+        self.ignored = (*failure.violation.ignored, *ignored)
+        self.original: Reproduction | None = None
+        if original:
+            self.original = Reproduction(Failure(violation=original), Purpose.ORIGINAL, ignored=ignored)
+        self.build: Build | None = None
+        """The build of the first attempt that has one."""
+        self.written = {name for known in failure.measurements for name in known.written}
+        """The tracked files whose changes are no changes of the build, because attempts write them."""
+        self._min_passes = min_passes
+        self._backend = self.conditions.get("backend", "live")
+        self._checked: dict[int, CheckedAttempt] = {}
+        self._may_have_hung = False
+        self._choose_rate()
 
-    def add(self, run: Run) -> Run:
-        self._runs.append(run)
-        self._reasons.append(self._why_inconclusive(run))
-        if find_in(run.results, self._violation):
-            self._own_reproduced.append(run)
-        if self._violations_of(run):
-            self._own_violated.append(run)
-        return run
+    # The rate
+
+    def _choose_rate(self) -> None:
+        """Set the measurement that holds for this replay, and the interrupted replay that it continues."""
+        known = [each for each in self.failure.measurements if each.conditions == self.conditions]
+        own = next((each for each in known if each.builds and self._is_own_build(each.builds[0])), None)
+        usable = [each for each in known if each.violation.reproduced and not self._restored(each)]
+        self.measurement = own or next(reversed(usable), None)
+        may_measure = self.purpose in (Purpose.MEASUREMENT_OR_PROOF, Purpose.INSPECTION)
+        self.is_measuring = may_measure and (self._is_thin(own) if own else not usable)
+        resumable = self.failure.unfinished if self.purpose is Purpose.MEASUREMENT_OR_PROOF else ()
+        self.earlier = next(filter(self._is_own_progress, resumable), Progress())
+
+    def _is_thin(self, measurement: Measurement) -> bool:
+        """Return whether more attempts on its build can improve the measurement."""
+        rate = measurement.violation
+        has_room = rate.attempts + 2 * MEASURING_ATTEMPTS[self._backend] <= MAX_MEASURED_ATTEMPTS
+        return rate.reproduced < ENOUGH_FAILURES and has_room
+
+    def _is_own_build(self, build: Build) -> bool:
+        return self.build is not None and not self.build.differences(build, self.written)
+
+    def _is_own_progress(self, progress: Progress) -> bool:
+        is_certain = self.build is not None and not (self.build.git_error or progress.build.git_error)
+        return is_certain and progress.conditions == self.conditions and self._is_own_build(progress.build)
+
+    def _restored(self, measurement: Measurement) -> list[str]:
+        """Return the files whose difference from the failure was measured, and is gone. It may have provoked it."""
+        if self.purpose is Purpose.REGRESSION_TEST or not (self.build and self.failure.build and measurement.builds):
+            return []
+        return self.build.restored(self.failure.build, measurement.builds[0], self.written)
 
     @property
-    def is_stuck(self) -> bool:
-        """Whether further attempts are futile: the last was skipped, or several in a row were inconclusive."""
-        recent = self._reasons[-MAX_INCONCLUSIVE_ATTEMPTS:]
-        is_skipped = bool(self._runs) and self._runs[-1].verdict is Verdict.SKIPPED
-        return is_skipped or (len(recent) == MAX_INCONCLUSIVE_ATTEMPTS and all(recent))
+    def violation(self) -> StoredViolation:
+        """The violation to look for, with the rate and the precondition from before this replay."""
+        stored = self.failure.violation
+        rate = self.measurement.violation if self.measurement else stored
+        return replace(rate, signature=stored.signature, ignored=self.ignored)
 
-    def attempts_left(self, at_least: int = 1) -> int:
-        """Return how many more attempts must pass, if `at_least` that many must in all. 0 if the answer is final."""
-        if self.failed or (self.is_stuck and (self._needed or self._runs[-1].verdict is Verdict.SKIPPED)):
-            return 0
-        counted_attempts = self._reasons.count(None) if self._needed else len(self._runs)
-        return max(0, max(self._needed or UNMEASURED_ATTEMPTS, at_least) - counted_attempts)
+    @property
+    def measured(self) -> StoredViolation:
+        """The violation with the rate that includes the attempts of this replay, if that measures."""
+        if not self.is_measuring:
+            return self.violation
+        samples = [each for each in self.attempts if each.is_sample]
+        recurrences = [each.recurrence for each in samples if each.recurrence]
+        return with_attempts(self.violation, recurrences, self.earlier.unmeasured + len(samples))
 
-    def run_attempts(self, run_once: Callable[[Case], Run], *, at_least: int = 1) -> Iterator[Run]:
-        """Replay the case with `run_once`, yielding each run, until the `outcome` is final.
+    @property
+    def needed(self) -> int | None:
+        """The number of passes after which the failure is fixed or not seen, or None without a rate."""
+        if self.purpose is Purpose.ORIGINAL:
+            return 1
+        if self.is_measuring or not self.measurement:
+            return None
+        rate = self.measurement.violation
+        return rate.attempts_needed if self.purpose is Purpose.REGRESSION_TEST else passes_needed(rate)
 
-        `at_least` is the minimum number of attempts that must pass.
+    # The attempts
+
+    @property
+    def is_simulated(self) -> bool:
+        return self._backend != "live"
+
+    @property
+    def attempts(self) -> Collection[CheckedAttempt]:
+        return self._checked.values()
+
+    def next_number(self, running: Collection[int] = ()) -> int:
+        """Return the number for a new attempt: one that is not `running`, and that this replay may not count twice."""
+        if self.build:
+            unfinished: Iterable[Progress] = [self.earlier]
+            extended = [self.measurement] if self.is_measuring and self.measurement else []
+        else:
+            unfinished = self.failure.unfinished
+            extended = list(filter(self._is_thin, self.failure.measurements))
+        used = {*running, *self._checked, *(number for progress in unfinished for number in progress.numbers)}
+        first = max((measurement.next_number for measurement in extended), default=0)
+        numbers = itertools.chain([0] * self.is_simulated, itertools.count(first))
+        return next(number for number in numbers if number not in used)
+
+    def add(self, attempt: Attempt) -> None:
+        """Count an attempt. One that was added as soon as its failure was certain may be added again when it ends."""
+        if (early := self._checked.get(attempt.number)) and early.recurrence and not self.recurs_in(attempt.results):
+            attempt = replace(attempt, results=(*attempt.results, early.recurrence))
+        self._checked[attempt.number] = self._check(attempt)
+        if (attempt.build and not self.build) or not self.written.issuperset(attempt.written):
+            if attempt.build and not self.build:
+                self.build = attempt.build
+                self.conditions = attempt.conditions
+            self.written.update(attempt.written)
+            self._choose_rate()
+
+    def add_interruption(self, seconds: float) -> None:
+        """Note that the user has ended an attempt after so many seconds, before its result was known.
+
+        If the bug is a hang, the user may end exactly the attempts that have it, and the others would add up to a fix.
         """
-        assert self._case is not None
-        while self.attempts_left(at_least):
-            yield self.add(run_once(self._case))
-        yield from self.replay_original(run_once)
+        durations = [each.attempt.seconds for each in self.attempts]
+        durations += [progress.longest_s for progress in self.failure.unfinished]
+        self._may_have_hung = not self.is_simulated and seconds > HANG_FACTOR * max(durations, default=math.inf)
 
-    def replay_original(self, run_once: Callable[[Case], Run]) -> Iterator[Run]:
-        """If the shrunk case has passed enough attempts, replay the original case too, and yield those runs."""
-        if self._original and self._has_passed:
-            yield from self._original.run_attempts(run_once)
+    def recurs_in(self, results: Sequence[CheckResult]) -> CheckResult | None:
+        return find_in(results, self.violation)
 
-    @property
-    def runs(self) -> list[Run]:
-        return self._runs + (self._original.runs if self._original else [])
+    def _check(self, attempt: Attempt) -> CheckedAttempt:
+        recurrence = self.recurs_in(attempt.results)
+        found = distinct_violations(attempt.results, self.ignored)
+        worst, *_ = by_precedence(attempt.results)
+        is_error = worst.verdict is Verdict.ERROR and worst.rule != FAILED_WAIT  # That is a missed precondition.
+        has_own_seed = self.is_simulated and attempt.number == 0
+        return CheckedAttempt(
+            attempt,
+            recurrence,
+            violations=[result for result in found if not is_covered(str(signature(result)), self.ignored)],
+            error=worst if is_error else None,
+            why_inconclusive=None if recurrence else self._why_inconclusive(attempt),
+            is_sample=bool(attempt.has_started or recurrence) and not has_own_seed,
+        )
 
-    @property
-    def _reproduced(self) -> list[Run]:
-        if self._original and self._original.outcome is ReplayOutcome.REPRODUCED:
-            return self._own_reproduced + self._original.failed
-        return self._own_reproduced
-
-    @property
-    def failed(self) -> list[Run]:
-        """The runs that reproduced the violation, or else those with another one that is not ignored."""
-        return self._reproduced or self._own_violated + (self._original.failed if self._original else [])
-
-    def _violations_of(self, run: Run) -> list[CheckResult]:
-        found = distinct_violations(run.results, self._ignored)
-        return [result for result in found if not is_covered(str(signature(result)), self._ignored)]
-
-    @property
-    def errors(self) -> list[Run]:
-        """The runs with an ERROR. A wait that timed out is none: that attempt has only missed its precondition."""
-        return [run for run in self.runs if run.verdict is Verdict.ERROR and run.decisive.rule != FAILED_WAIT]
-
-    def _why_inconclusive(self, run: Run) -> str | None:
-        """Return why the run had no chance to reproduce the violation, or None if it counts as an attempt.
+    def _why_inconclusive(self, attempt: Attempt) -> str | None:
+        """Return why the attempt had no chance to reproduce the violation, or None if it had.
 
         A different violation can hide it: an INVALID ends the run, a crash removes a node, one outage masks another,
         and any violation stops the rounds from repeating.
         """
-        violation = self._violation
-        if find_in(run.results, violation):
-            return None
-        if run.verdict is Verdict.INVALID:
-            return f"it ended at another violation ({signature(run.decisive)})"
-        body = self._case and self._case.body
-        has_skipped_rounds = isinstance(body, Rounds) and len(run.coverage.rounds) < len(body.rounds) * body.repeat
-        for other in distinct_violations(run.results):
-            if has_skipped_rounds or other.verdict is Verdict.CRASH or other.verdict == violation.verdict:
+        worst, *_ = by_precedence(attempt.results)
+        if worst.verdict is Verdict.INVALID:
+            return f"it ended at another violation ({signature(worst)})"
+        for other in distinct_violations(attempt.results):
+            if attempt.is_cut_short or other.verdict in (Verdict.CRASH, self.failure.violation.verdict):
                 return f"another violation may have hidden it ({signature(other)})"
-        return why_inconclusive(run, violation.round, needs_precondition=violation.needs_precondition)
+        return why_undecided(attempt.results) or attempt.missed
 
     @property
-    def _has_passed(self) -> bool:
-        return not (self.failed or self.errors or self.objection) and self._reasons.count(None) >= (self._needed or 1)
+    def may_cut_short(self) -> bool:
+        """Whether the next attempt may end as soon as the failure is certain, because a whole one can explain it."""
+        return self.is_measuring and any(each.recurrence and not each.attempt.is_cut_short for each in self.attempts)
+
+    @property
+    def attempts_left(self) -> int:
+        """The number of further attempts if none of them decides, without those of the original case."""
+        left = self._measuring_attempts_left() if self.is_measuring else self._proving_attempts_left()
+        return max(left, 0 if self._checked else 1)  # Stored passes alone never give an answer.
+
+    def _measuring_attempts_left(self) -> int:
+        violated = [each for each in self.attempts if each.violations]
+        max_violations = 1 if self.purpose is Purpose.INSPECTION else MAX_VIOLATIONS
+        if self.measured.reproduced >= ENOUGH_FAILURES or len(violated) >= max_violations:
+            return 0
+        # One bug can have several signatures, so a few other violations do not end the measurement.
+        if self._is_stuck and not list(self.attempts)[-1].violations:
+            return 0
+        return MEASURING_ATTEMPTS[self._backend] - len(self.earlier.numbers) - len(self._checked)
+
+    def _proving_attempts_left(self) -> int:
+        if self.failed or self._is_skipped:
+            return 0
+        if not self.needed:
+            attempts = self.failure.violation.attempts_needed or UNMEASURED_ATTEMPTS
+            return max(attempts, self._min_passes) - len(self._checked)
+        return 0 if self._is_stuck else self._missing_passes
+
+    @property
+    def _missing_passes(self) -> int:
+        passes = self.earlier.passes + sum(each.is_pass for each in self.attempts)
+        lacks_own_seed = self.is_simulated and 0 not in self._checked and 0 not in self.earlier.numbers
+        return max(0, max(self.needed or 1, self._min_passes) - passes) + lacks_own_seed
+
+    @property
+    def _is_skipped(self) -> bool:
+        return any(combined(each.attempt.results) is Verdict.SKIPPED for each in list(self.attempts)[-1:])
+
+    @property
+    def _is_stuck(self) -> bool:
+        """Whether further attempts are futile: the last was skipped, or several in a row were inconclusive."""
+        recent = [each.why_inconclusive for each in list(self.attempts)[-MAX_INCONCLUSIVE_ATTEMPTS:]]
+        return self._is_skipped or (len(recent) == MAX_INCONCLUSIVE_ATTEMPTS and all(recent))
+
+    # The answer
+
+    @property
+    def recurrences(self) -> list[CheckedAttempt]:
+        return [each for each in self.attempts if each.recurrence]
+
+    @property
+    def failed(self) -> list[CheckedAttempt]:
+        """The attempts with the stored violation, or else those with another one that is not ignored."""
+        return self.recurrences or [each for each in self.attempts if each.violations]
+
+    @property
+    def errors(self) -> list[CheckedAttempt]:
+        return [each for each in self.attempts if each.error]
+
+    @property
+    def shown(self) -> Attempt | None:
+        """The attempt that best explains the outcome: a whole one that has failed, one with an ERROR, or the last."""
+        deciding = self.failed or self.errors or list(self.attempts)[-1:]
+        return min((each.attempt for each in deciding), key=lambda attempt: attempt.is_cut_short, default=None)
+
+    @property
+    def objection(self) -> str:
+        """Why no number of passes can confirm a fix, or ""."""
+        if self.purpose is Purpose.ORIGINAL:
+            return ""
+        same_build = self._same_build_objection() if self.purpose is not Purpose.REGRESSION_TEST else ""
+        if self.measurement and self.measurement.violation.reproduced:
+            return same_build
+        known = [each for each in self.failure.measurements if each.violation.reproduced]
+        again = "`shrink` it" if self.purpose is Purpose.PROOF else "replay it"
+        for measurement in known:
+            if measurement.conditions == self.conditions and (names := self._restored(measurement)):
+                problem = f"the rate was measured with a change of {some_of(names)} that is now undone"
+                return f"{problem}, so it confirms no fix; {again} with the bug present, and without that change"
+        if self.purpose in (Purpose.PROOF, Purpose.REGRESSION_TEST):
+            return NO_RATE
+        where = f" with {_describe_change(known[-1].conditions, self.conditions)}" if known else ""
+        return f"a failure that was never measured{where} cannot be fixed; {again} with the bug present"
+
+    def _same_build_objection(self) -> str:
+        failing = [self.failure.build, *(build for known in self.failure.measurements for build in known.builds)]
+        same = next((build for build in failing if build and self._is_own_build(build)), None)
+        if not (same and self.build):
+            return ""
+        advice = f"give the new build a name, as in {LABEL_VARIABLE}={self.build.label or 'fix'}+1"
+        if error := self.build.git_error or same.git_error:
+            return f"cannot tell whether the build has changed: {error}; if it has, {advice}"
+        problem = "this very build has failed before, so its passes are luck"
+        return f"{problem}; the bench has compared {self.build.describe()}; if your change is elsewhere, {advice}"
+
+    @property
+    def has_passed(self) -> bool:
+        """Whether enough attempts have passed. Only the original case may then still fail."""
+        is_clean = self._checked and not (self.failed or self.errors or self.objection)
+        return bool(is_clean and self.needed and not self._missing_passes)
 
     @property
     def outcome(self) -> ReplayOutcome:
+        if self.recurrences or self.earlier.recurrences:
+            return ReplayOutcome.REPRODUCED
         if self.failed:
-            return ReplayOutcome.REPRODUCED if self._reproduced else ReplayOutcome.FAILED
-        if not self._has_passed:
+            return ReplayOutcome.FAILED
+        if not self.has_passed:
             return ReplayOutcome.INCONCLUSIVE
-        return self._original.outcome if self._original else ReplayOutcome.FIXED
+        if self.original and not self.original.has_passed:
+            return self.original.outcome
+        return ReplayOutcome.FIXED if self.purpose is not Purpose.REGRESSION_TEST else ReplayOutcome.NOT_SEEN
 
     @property
     def exit_status(self) -> int:
-        """The exit status of `replay`: that of any violation, 0 if fixed, or else 125 (git bisect: skip)."""
-        if self._reproduced:
-            return Verdict(self._violation.verdict).exit_status
+        """The exit status of `replay`: that of any violation, 0 if fixed, or else `SKIP`."""
+        if self.has_passed and self.original:
+            return self.original.exit_status
+        if self.outcome is ReplayOutcome.REPRODUCED:
+            return Verdict(self.failure.violation.verdict).exit_status
         if self.failed:
-            return self._violations_of(self.failed[0])[0].verdict.exit_status
-        return 0 if self.outcome is ReplayOutcome.FIXED else SKIP
+            return self.failed[0].violations[0].verdict.exit_status
+        return 0 if self.has_passed else SKIP
 
-    def summary(self) -> str:
-        """Return a phrase such as "occurred in 2 of 5 attempts", without the attempts of the original case."""
-        attempts = counted(len(self._runs), "attempt")
-        if reproduced := len(self._own_reproduced):
-            return f"occurred in {reproduced} of {attempts}"
-        if reasons := list(filter(None, self._reasons)):
-            return f"was not reproduced in {attempts}, of which {len(reasons)} proved nothing ({reasons[-1]})"
-        return f"was not reproduced in {attempts}"
+    # What later replays need
 
-    def _decision_by_other_attempt(self) -> str | None:
-        """Return a phrase for the deciding attempt, if that ran the original case or had another violation."""
-        if self.outcome is ReplayOutcome.FAILED:
-            other, *_ = self._violations_of(self.failed[0])
-            return f"an attempt had another violation, {other.verdict} '{signature(other)}'"
-        if self._original and self._original.outcome is ReplayOutcome.REPRODUCED:
-            return "the original case (before shrinking) still fails"
-        return None
+    def updated_failure(self, *, is_answered: bool) -> Failure:
+        """Return the failure with the rate and the failing builds so far. Until `is_answered`, add the progress."""
+        unfinished = [progress for progress in self.failure.unfinished if not self._cancels(progress)]
+        if self.purpose is not Purpose.MEASUREMENT_OR_PROOF or not self.build:
+            return replace(self.failure, unfinished=tuple(unfinished))
+        has_recurred = bool(self.recurrences or self.earlier.recurrences)
+        is_void = self._may_have_hung or (not self.is_measuring and (self.failed or self.errors or self.objection))
+        if not (is_answered or is_void):
+            unfinished.append(self._progress(self.build, has_recurred=has_recurred))
+        measurements = self.failure.measurements
+        if has_recurred:
+            new = self._updated_measurement()
+            measurements = tuple(new if known is self.measurement else known for known in measurements)
+            measurements += () if self.measurement else (new,)
+        return replace(self.failure, measurements=measurements, unfinished=tuple(unfinished[-MAX_UNFINISHED:]))
 
-    def lines(self) -> list[str]:
-        """Return the outcome with the measurements behind it, and then any other violations."""
-        violation = self._violation
-        before = f"{violation.reproduced} of {violation.attempts} failed" if violation.attempts else "it failed once"
-        measured = f"'{violation.signature}' {self.summary()}; before, {before}"
-        if decision := self._decision_by_other_attempt():
-            lines = [f"{self.outcome}: {decision}", f"  {'in the smallest case, ' if self._original else ''}{measured}"]
-        else:
-            lines = [f"{self.outcome}: {measured}"]
-        if violation.precondition:
-            lines.append(f"  precondition: {violation.precondition}")
-        if self._original and self._original.runs:
-            lines.append(f"  in the original case (before shrinking), it {self._original.summary()}")
-        elif self.errors:
-            lines.append(f"  an attempt had an ERROR: {self.errors[0].decisive.reason}")
-        elif self.outcome is ReplayOutcome.INCONCLUSIVE:
-            too_few = f"to confirm a fix, {counted(self._needed or 0, 'attempt')} must meet the precondition"
-            lines.append(f"  {self.objection or too_few}")
-        others = Counter[str]()
-        for run in self.runs:
-            if run not in self._reproduced:
-                others.update(str(signature(found)) for found in distinct_violations(run.results, self._ignored))
-        for name, count in others.most_common():
-            label = "ignored" if is_covered(name, self._ignored) else "another violation"
-            lines.append(f"{label}, in {count} of {counted(len(self.runs), 'attempt')}: {name}")
-        return lines
+    def _cancels(self, progress: Progress) -> bool:
+        """Return whether this replay replaces an interrupted one, or has refuted its passes."""
+        if self._may_have_hung and not self.build:
+            return True
+        is_refuted = progress.passes and not progress.recurrences and self.failed
+        return progress is self.earlier or bool(is_refuted and self._is_own_build(progress.build))
+
+    def _progress(self, build: Build, *, has_recurred: bool) -> Progress:
+        earlier = self.earlier
+        begun = [each for each in self.attempts if each.attempt.has_started or each.recurrence]
+        return Progress(
+            test=self.failure.test,
+            conditions=self.conditions,
+            build=build.without_lines(),
+            numbers=(*earlier.numbers, *(each.attempt.number for each in begun)),
+            recurrences=earlier.recurrences + len(self.recurrences),
+            passes=0 if self.failed or self.errors else earlier.passes + sum(each.is_pass for each in begun),
+            unmeasured=0 if has_recurred else earlier.unmeasured + sum(each.is_sample for each in begun),
+            longest_s=max(earlier.longest_s, 0.0, *(each.attempt.seconds for each in begun)),
+        )
+
+    def _updated_measurement(self) -> Measurement:
+        assert self.build is not None
+        known = self.measurement or Measurement(violation=self.violation, builds=(self.build,))
+        builds = known.builds
+        if not any(map(self._is_own_build, builds)):
+            builds += (self.build.without_lines(),)
+        known = replace(known, test=self.failure.test, conditions=self.conditions, builds=builds)
+        if not self.is_measuring:
+            return known
+        # A file that the user edits meanwhile is written too, but hardly during every recurrence.
+        written = [set(each.attempt.written) for each in self.recurrences]
+        always = set.intersection(*written) if len(written) > 1 else set()
+        numbers = [each.attempt.number + 1 for each in self.attempts if each.is_sample]
+        numbers += [known.next_number, *(number + 1 for number in self.earlier.numbers)]
+        rate = replace(self.measured, ignored=())
+        return replace(
+            known, violation=rate, written=tuple(sorted({*known.written, *always})), next_number=max(numbers)
+        )
+
+
+def _describe_change(then: Conditions, now: Conditions) -> str:
+    names = sorted(name for name in {*then, *now} if then.get(name) != now.get(name))
+    return some_of([f"{name} {now[name]}" if name in now else f"the default {name}" for name in names])

@@ -15,7 +15,7 @@ from bench.core.timeline import UnrecordedRequest
 from bench.core.verdict import CheckResult, Verdict, Visibility, first_violation
 from bench.core.violation import StoredViolation
 from bench.replays import case_file, interactive
-from bench.replays.reproduction import stored_violation
+from bench.replays.violations import stored_violation
 from bench.report.terminal import relative_path, replay_command, shrink_line, system_of
 from bench.runs import checking, store
 from bench.runs.manifest import Manifest, RunKind
@@ -50,7 +50,7 @@ COUNT_YOURSELF = (
 NO_VIOLATION = "The case stores no violation, so this test makes one attempt, and may pass with a bug."
 SHRUNK = (
     "The shrunk case may cover only a part of the bug, so an incomplete fix may pass this test. "
-    "To confirm a fix, also run `replay` on the case, which includes the original case from before shrinking."
+    "To confirm a fix, run `replay` on the case, which includes the original case from before shrinking."
 )
 OWN_ROUNDS = Path("rounds.py")
 """The assumed file of any rounds that are not built in, if no run names it."""

@@ -6,6 +6,8 @@ import traceback
 from dataclasses import replace
 from enum import StrEnum
 
+from msgspec import structs
+
 from bench.backends.live.watchdog import out_of_descriptors
 from bench.cluster.cluster import Cluster
 from bench.cluster.round_engine.runner import NeverServedError
@@ -26,6 +28,7 @@ from bench.core.user_code.tracebacks import (
     headline,
     is_raised_by_user,
     line_of,
+    place_of_error,
     type_and_message,
     user_traceback,
     without_pytest,
@@ -43,6 +46,9 @@ STOPPED = "stopped"
 INTERRUPTED = "interrupted"
 NEVER_SERVED = "never served"
 """The cluster never served the background workload."""
+HANG = "hang"
+PLACE_KINDS = {FAILED_WAIT: "timeout", TIME_LIMIT: HANG}
+"""The `Place.kind` for an outcome's `rule`."""
 
 
 class Phase(StrEnum):
@@ -65,7 +71,16 @@ def classify(raised: BaseException, phase: Phase, cluster: Cluster, manifest: Ma
     hide = cluster.backend.state.secrets.hide_abbreviated
     location = line_of(raised) if result.reason.startswith(line_of(raised)) else ""
     reason = location + hide(result.reason.removeprefix(location))
-    return replace(result, reason=reason, details=tuple(map(hide, result.details)))
+    place = place_of_error(raised, _kind_of_place(result, raised)) if location else None
+    if place:
+        place = structs.replace(place, statement=hide(place.statement))
+    return replace(result, reason=reason, details=tuple(map(hide, result.details)), place=place)
+
+
+def _kind_of_place(result: CheckResult, raised: BaseException) -> str:
+    if result.rule != CRASHED:
+        return PLACE_KINDS.get(result.rule, "")
+    return type(raised).__name__ if without_pytest(raised) is raised else HANG  # Pytest-timeout has raised it.
 
 
 def _classify(raised: BaseException, phase: Phase, cluster: Cluster, manifest: Manifest) -> CheckResult:

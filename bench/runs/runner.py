@@ -393,6 +393,10 @@ class Session:
         self._is_recovery_due = self._outcomes[-1] is outcome
         return self._is_recovery_due
 
+    def skip_recovery(self) -> None:
+        """Let the failed test end without a recovery phase."""
+        self._is_recovery_due = False
+
     def _can_run_recovery(self) -> bool:
         backend = self._backend
         outcome = self._outcomes[-1]

@@ -57,7 +57,7 @@ LEFT_OUT = "left out"
 
 Test = Callable[[Cluster], None]
 Serving = Callable[["LiveCluster"], AbstractContextManager[object]]
-Announce = Callable[[Path, Evidence, CheckResult], None]
+Announce = Callable[[Path, Evidence, CheckResult], object]
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -8,7 +8,7 @@
         timeline.jsonl       the bench's actions
         nodes/<node>/        trace.jsonl, the node's data, and the dumps of its stacks
         verdict.json         the results
-        pytest.json          for a failed test, its build and its measured rate (`bench.replays.failed_test`)
+        pytest.json          for a failed test, its build and what its replays have found (`bench.replays.failed_test`)
         secrets.json         the secrets that the files above have by mistake, if any (`bench.runs.private_files`)
         report.html          all of the above as a page
         cluster.log, toxiproxy.log, prometheus.log, prometheus/

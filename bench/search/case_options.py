@@ -6,7 +6,7 @@ from typing import NamedTuple
 from bench.core.case import Case, Rounds
 from bench.core.verdict import Visibility
 from bench.replays import case_file
-from bench.replays.reproduction import without_rate
+from bench.replays.rates import without_rate
 from bench.scenarios.known_bugs import FINDINGS
 from bench.systems.spec import SystemSpec
 from faults.disk.data_loss import DiskModel
@@ -35,7 +35,8 @@ def find_case(source: str, options: CaseOptions, round_file: str | None) -> tupl
     if round_file and not (isinstance(case.body, Rounds) and round_file.endswith(".py")):
         raise UserError("--rounds cannot choose the rounds of a case; pass only the FILE.py that defines them, if any")
     is_other_disk = options.disk not in (None, case.settings.disk or "ext4")
-    if is_other_disk or options.visibility not in (None, visibility):
+    is_other_scale = options.timeout_scale not in (None, case.settings.timeout_scale)
+    if is_other_disk or is_other_scale or options.visibility not in (None, visibility):
         case = without_rate(case)  # It was measured under other conditions.
     options = options._replace(system=SystemSpec.parse(case.system), visibility=options.visibility or visibility)
     return case.with_timeout_scale(options.timeout_scale).with_disk(options.disk), name, options

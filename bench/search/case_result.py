@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 
+from bench.core.build import Build
 from bench.core.case import Case
 from bench.core.coverage import Coverage
 from bench.core.verdict import CheckResult, Verdict, distinct_violations, signature
 from bench.core.violation import StoredViolation
-from bench.replays.reproduction import find_in, stored_violation
+from bench.replays.violations import find_in, stored_violation
 from bench.runs.result import Run
 from bench.search.context import CaseEvent
 
@@ -32,11 +33,13 @@ class CaseResult:
     """The files of `run` by relative path, when a remote worker sends them."""
     attempt: str = ""
     """The ID that matches this result to its `CaseEvent`s, as Dask may run a seed twice. Empty without Dask."""
+    build: Build | None = None
+    """The build of `run`, if this command has made that."""
 
     @classmethod
-    def of(cls, case: Case, run: Run) -> CaseResult:
+    def of(cls, case: Case, run: Run, build: Build | None = None) -> CaseResult:
         violations = distinct_violations(run.results)
-        return cls(case, run.decisive, other_violations=tuple(violations[1:]), run=run)
+        return cls(case, run.decisive, other_violations=tuple(violations[1:]), run=run, build=build)
 
     @classmethod
     def of_event(cls, case: Case, event: CaseEvent, ignored: tuple[str, ...]) -> CaseResult:
@@ -96,7 +99,7 @@ class CaseResult:
     def with_only(self, violation: CheckResult) -> CaseResult:
         """Return a copy with only this violation, which is also stored in its case."""
         only = replace(self, result=violation, other_violations=())
-        return replace(only, case=self.case.with_violation(only.wanted)) if self.run else only
+        return replace(only, case=self.case.with_violation(only.wanted).failed_on(self.build)) if self.run else only
 
     def find_recurrence(self, wanted: StoredViolation | None) -> CaseResult | None:
         """Return a copy with only the wanted violation, or None if the run did not reproduce it.

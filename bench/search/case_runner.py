@@ -12,10 +12,14 @@ from functools import partial
 from pathlib import Path
 
 from bench import GC_THRESHOLD
+from bench.core.build import Build
 from bench.core.case import MAX_ENTRIES, Case, Rounds
 from bench.core.verdict import Verdict, Visibility
 from bench.core.violation import StoredViolation
-from bench.replays.reproduction import REPRODUCTION_ATTEMPTS, find_in
+from bench.replays.build import build_of_cases
+from bench.replays.case_attempts import REPRODUCTION_ATTEMPTS
+from bench.replays.project import Project
+from bench.replays.violations import find_in
 from bench.runs import store
 from bench.runs.private_files import write_atomically
 from bench.runs.result import Run
@@ -28,6 +32,7 @@ from bench.search.pool import WorkerPool, processes, shared_events
 from bench.search.shrink import ROUNDS_PER_ATTEMPT
 from bench.systems.config.threads import discard_library_logs
 from bench.systems.forkserver import preload
+from bench.systems.spec import SystemSpec
 from faults.processes.lifeline import die_with_parent
 from faults.processes.managed import launch
 from faults.processes.signals import interrupting
@@ -60,6 +65,15 @@ class CaseRunner:
     """The violation at which a run stops, if its case stores none."""
     announce: Announce | None = None
     """Called mid-run with a proven violation other than `wanted`. Unused in a search."""
+    build: Build | None = None
+    """The build on which the cases run, without a seeded bug."""
+
+    def on_build(self, project: Project, system: SystemSpec) -> "CaseRunner":
+        """Return a runner that records in each failed case the present build of this system."""
+        return replace(self, build=build_of_cases(project, system, self.round_file))
+
+    def build_of(self, case: Case) -> Build | None:
+        return self.build and self.build.with_seeded_bug(case.seeded_bug)
 
     def record(
         self, case: Case, on_failure: OnFailure | None = None, on_stored: Callable[[Run], object] | None = None
@@ -89,11 +103,13 @@ class CaseRunner:
             run = self.record(case, on_stored=on_stored)
         if run.verdict in (Verdict.VALID, Verdict.SKIPPED) and not self.keep_all:
             store.remove(run.folder)
-        result = CaseResult.of(run.executed_case(case) if self.search else case, run)
+        result = CaseResult.of(run.executed_case(case) if self.search else case, run, self.build_of(case))
         if self.search:
             result = result.with_ignored(self.search.ignored)
         for failure in result.by_signature()[:1]:
-            write_atomically(run.folder / store.CASE, (case if case.violation else failure.case).to_json())
+            # A case keeps the build to which its rate belongs.
+            kept = case.failed_on(None if case.build else result.build) if case.violation else failure.case
+            write_atomically(run.folder / store.CASE, kept.to_json())
         return result
 
     def _attempt(self, case: Case) -> CaseResult:
@@ -104,7 +120,7 @@ class CaseRunner:
         except KeyboardInterrupt:
             for run in stored:
                 if run.verdict.is_violation:
-                    raise CancelledAttempt(CaseResult.of(case, run)) from None
+                    raise CancelledAttempt(CaseResult.of(case, run, self.build_of(case))) from None
                 store.remove(run.folder)
             raise
 

@@ -158,7 +158,7 @@ class Search:
             for results in self._dispatch(workers, limit_s):
                 signatures = len(self.result.failures) + len(self.proven)
                 if signatures > saved_signatures or time.monotonic() > saved_s + SAVE_EVERY_S:
-                    self.result.with_attempts(self._attempts.values()).save(self.runner.runs)
+                    self.result.with_attempts(self._attempts.values(), self.runner.build_of).save(self.runner.runs)
                     saved_s = time.monotonic()
                     saved_signatures = signatures
                 yield results
@@ -170,7 +170,7 @@ class Search:
             raise
         finally:
             with postponed():
-                self.result = self.result.with_attempts(self._attempts.values())
+                self.result = self.result.with_attempts(self._attempts.values(), self.runner.build_of)
                 self.result.save(self.runner.runs)
 
     def _add_result(self, result: CaseResult, workers: WorkerPool) -> None:

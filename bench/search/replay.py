@@ -1,6 +1,6 @@
 """The replay of a case, a run or a known bug: the kind of replay, its attempts, and the exit status."""
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import closing
 from dataclasses import replace
 from enum import Enum, auto
@@ -10,14 +10,19 @@ from typing import NamedTuple
 
 from rich.console import Console
 
+from bench import SKIP
 from bench.core.case import Case, Rounds, refuse_too_many
 from bench.core.verdict import Verdict, Visibility, worst
 from bench.replays import case_file
-from bench.replays.reproduction import REPRODUCTION_ATTEMPTS, SKIP, Reproduction, retry, with_repeat
+from bench.replays.build import project_of
+from bench.replays.case_attempts import REPRODUCTION_ATTEMPTS, CaseAttempts, retry
+from bench.replays.rates import with_repeat
+from bench.replays.reproduction import Purpose, Reproduction
 from bench.report.brief import early_brief
 from bench.report.console import console, print_lines, write_report
 from bench.report.progress import showing
 from bench.runs.folders import runs_folder
+from bench.runs.outcomes import Phase
 from bench.runs.result import Run
 from bench.runs.runner import OnFailure, run_case
 from bench.scenarios.known_bugs import BUGS, FINDINGS, THIRD_PARTY_BUGS
@@ -26,7 +31,10 @@ from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
+from faults.phrases import counted
 
+MANY_ATTEMPTS = 40
+"""A replay that needs more says so at its start."""
 PrepareRunner = Callable[[CaseOptions, str, str | None], CaseRunner]
 ReplayUntilKept = Callable[[Callable[[OnFailure], Run], int, Callable[[Run], None]], Iterator[Run]]
 
@@ -75,11 +83,11 @@ class Replay:
         self._bug = THIRD_PARTY_BUGS.get(source)
         self._case_options = case_options
         self._options = options
-        self._attempts = options.attempts or (REPRODUCTION_ATTEMPTS if options.keep else 1)
-        self.reproduction: Reproduction | None = None
+        self._count = options.attempts or (REPRODUCTION_ATTEMPTS if options.keep else 1)
+        self.attempts: CaseAttempts | None = None
         """The attempts of a VERIFY replay, once it has begun."""
         self.is_known_to_fail = self._bug is not None
-        """Whether the source has failed on real processes. Only a `reproduction` can then confirm a fix."""
+        """Whether the source has failed on real processes. Only its `attempts` can then confirm a fix."""
         if self._bug and self._bug.file.suffix == ".py":
             self.kind = ReplayKind.SCENARIO
         else:
@@ -127,15 +135,20 @@ class Replay:
             yield self._simulate()
             return
         runner = prepare_runner(self._case_options, self._name, self._options.round_file)
+        system = SystemSpec.parse(self._case.system)
+        project = project_of(system, self._case.build)
+        runner = runner.on_build(project, system)
         runner = replace(runner, keep_all=self._options.keep_all, diagnose=self._options.diagnose)
-        if self._attempts == 1:  # Several attempts run in other processes, and each gets only a line.
+        if self._count == 1:  # Several attempts run in other processes, and each gets only a line.
             runner = replace(runner, announce=lambda *proof: print_lines(self._out, early_brief(*proof)))
         if self.kind is ReplayKind.VERIFY:
-            self.reproduction = Reproduction(self._case, self._options.ignored)
-            yield from self._verify(runner, self.reproduction)
+            build = runner.build_of(self._case)
+            ignored = self._options.ignored
+            self.attempts = CaseAttempts(self._case, Purpose.PROOF, ignored=ignored, build=build, project=project)
+            yield from self._verify(runner, self.attempts)
         elif self.kind is ReplayKind.KEEP:
             print_lines(self._out, "replaying until the violation reproduces")
-            yield from replay_until_kept(partial(runner.record, self._case), self._attempts, self._print_miss)
+            yield from replay_until_kept(partial(runner.record, self._case), self._count, self._print_miss)
         else:
             yield from self._run_attempts(runner)
 
@@ -150,7 +163,7 @@ class Replay:
         scale = self._case_options.timeout_scale
         keep = self._options.keep
         run_once = partial(replay_scenario, self._bug.file, system, runs, timeout_scale=scale, keep=keep)
-        return retry(run_once, self._attempts, until=lambda run: keep and run.verdict.exit_status)
+        return retry(run_once, self._count, until=lambda run: keep and run.verdict.exit_status)
 
     def _simulate(self) -> Run:
         round_file = self._options.round_file
@@ -167,44 +180,47 @@ class Replay:
         write_report(run.folder)
         return run
 
-    def _verify(self, runner: CaseRunner, reproduction: Reproduction) -> Iterator[Run]:
-        """Yield --attempts runs of a known failure or, by default, as many as `reproduction` needs."""
-        run_once = partial(self._run_once, runner)
+    def _verify(self, runner: CaseRunner, attempts: CaseAttempts) -> Iterator[Run]:
+        """Yield --attempts runs of a known failure or, by default, as many as its answer needs."""
+        run_once = partial(self._run_once, runner, attempts.reproduction)
         if self._options.attempts:
-            yield from map(reproduction.add, self._run_attempts(runner))
-            yield from reproduction.replay_original(run_once)
+            yield from map(attempts.add, self._run_attempts(runner))
+            yield from attempts.run_original(run_once)
         else:
-            yield from reproduction.run_attempts(run_once)
+            yield from attempts.run_all(run_once)
 
-    def _run_once(self, runner: CaseRunner, case: Case) -> Run:
-        with showing(self._out, "replaying"):
+    def _run_once(self, runner: CaseRunner, reproduction: Reproduction, case: Case) -> Run:
+        left = reproduction.attempts_left
+        if left > MANY_ATTEMPTS and not reproduction.attempts:
+            advice = "`shrink` it with the bug present for a better rate, or pass --attempts to run them side by side"
+            print_lines(console(stderr=True), f"a fix needs {left} attempts; {advice}")
+        with showing(self._out, f"replaying, {counted(max(1, left), 'attempt')} to go"):
             result = runner.run(case)
         print_case_result(console(stderr=True), result)
         write_report_if_kept(result)
         return result.finished_run
 
     def _run_attempts(self, runner: CaseRunner) -> Iterator[Run]:
-        if self._attempts == 1:
+        if self._count == 1:
             with showing(self._out, "replaying"):
                 run = runner.record(self._case)
             write_report(run.folder)
             yield run
         else:
-            cases = (self._case for _ in range(self._attempts))
+            cases = (self._case for _ in range(self._count))
             with closing(runner.run_all(cases)) as results:
                 yield from (result.finished_run for result in follow(self._out, results))
 
     def _print_miss(self, run: Run) -> None:
         print_case_result(console(stderr=True), CaseResult.of(self._case, run))
 
-    def exit_status(self, runs: Iterable[Run]) -> int:
-        if self.reproduction:
-            return self.reproduction.exit_status
+    def exit_status(self, runs: Collection[Run]) -> int:
+        if self.attempts:
+            return self.attempts.reproduction.exit_status
         verdict = worst(run.verdict for run in runs)
-        if self.is_known_to_fail and not verdict.is_failure:
-            return SKIP
-        # A skipped run says nothing about the bug, and `git bisect` must not take it for a pass.
-        return (Verdict.UNKNOWN if verdict is Verdict.SKIPPED else verdict).exit_status
+        has_started = any(Phase.TEST in run.phases_s for run in runs)
+        is_inconclusive = self.is_known_to_fail or not has_started or verdict is Verdict.SKIPPED
+        return SKIP if is_inconclusive and not verdict.is_violation else verdict.exit_status
 
 
 def _is_failed_live_run(source: str) -> bool:

@@ -12,13 +12,14 @@ from __future__ import annotations
 import hashlib
 import itertools
 import math
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import replace
 from pathlib import Path
 
 import msgspec
 
-from bench.core.case import PlannedRound
+from bench.core.build import Build
+from bench.core.case import Case, PlannedRound
 from bench.core.files import MAX_JSON_BYTES, read_at_most
 from bench.core.schedule import Schedule
 from bench.core.secrets import Secrets
@@ -218,7 +219,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         self.done = union(self.done, seed)  # Last, so that Ctrl-C cannot leave a seed done without its violation.
         self.unknown = difference(self.unknown, self.done)
 
-    def with_attempts(self, attempts: Iterable[CaseAttempt]) -> SearchResult:
+    def with_attempts(self, attempts: Iterable[CaseAttempt], build_of: Callable[[Case], Build | None]) -> SearchResult:
         """Return a copy that adds the violations which cases reported mid-run, but which their final results lack."""
         total = msgspec.structs.replace(self, failures=dict(self.failures), failing_seeds=dict(self.failing_seeds))
         for attempt in attempts:
@@ -226,6 +227,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
                 total.violated = union(total.violated, ranges_of([attempt.events[0].seed]))
             for event in attempt.lost_violations:
                 failure = CaseResult.of_event(self.space.case_of(event.seed), event, self.ignored)
+                failure = replace(failure, case=failure.case.failed_on(build_of(failure.case)))
                 signature = failure.signature
                 total.failing_seeds[signature] = union(total.failing_seeds.get(signature, ()), ranges_of([event.seed]))
                 total.failures.setdefault(signature, failure)  # A finished case has more evidence.

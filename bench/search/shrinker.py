@@ -16,7 +16,9 @@ from bench.core.case import Case
 from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.core.violation import StoredViolation, is_covered
 from bench.replays import case_file
-from bench.replays.reproduction import find_in, with_rate
+from bench.replays.rates import with_rate
+from bench.replays.reproduction import MEASURING_ATTEMPTS
+from bench.replays.violations import find_in
 from bench.report import terminal
 from bench.report.console import print_lines, write_report
 from bench.report.progress import duration, showing
@@ -39,6 +41,8 @@ SHRINK_S = 240.0
 QUICK_S = 40.0
 """The default time for further reducing one round or steps. It counts from the end of the attempt without faults."""
 RATE_ATTEMPTS = 6
+THIN_FAILURES = 2
+"""With at most so many failures, a fix would need 50 passes or more. Measuring then goes on, as for a test."""
 CERTAIN_ATTEMPTS = 4
 """Measuring the failure rate stops once this many replays have all failed. More would not shorten the test."""
 RELIABLE = 0.5
@@ -281,7 +285,7 @@ class Shrinker:
         case = failed.case.with_violation(wanted)
         runs = []
         reproduced = 0
-        cases = [case] * RATE_ATTEMPTS
+        cases = [case] * MEASURING_ATTEMPTS["live"]
         # In order, because a replay that fails ends sooner, so the first results would overstate the rate.
         results = self._run_all(cases, in_order=True, is_time_up=lambda: time.monotonic() > deadline_s)
         left_s = deadline_s - time.monotonic()
@@ -291,14 +295,16 @@ class Shrinker:
                     runs.append(result.finished_run)
                     if check_result := find_in(result.finished_run.results, wanted):
                         failed = replace(result, result=check_result, other_violations=())
+                        case = case.failed_on(result.build)
                         reproduced += 1
                     progress.done = f"replaying the smallest case: {reproduced} of {len(runs)} failed"
-                    progress.share = len(runs) / RATE_ATTEMPTS
+                    progress.share = min(1, len(runs) / RATE_ATTEMPTS)
                     yield replace(failed, case=with_rate(case, runs))
                     passed = len(runs) - reproduced
                     is_hopeless = may_give_up and passed - reproduced >= HOPELESS_LEAD
                     is_certain = reproduced == len(runs) == CERTAIN_ATTEMPTS and time.monotonic() < deadline_s
-                    if is_hopeless or is_certain:
+                    is_enough = len(runs) >= RATE_ATTEMPTS and not 0 < reproduced <= THIN_FAILURES
+                    if is_hopeless or is_certain or is_enough:
                         return
             except TimeUpError as error:
                 if error.overtaken:  # For the same reason, those count as replays that have not failed.

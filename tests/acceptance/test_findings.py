@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from bench.core.verdict import Verdict, signature
-from bench.replays.reproduction import REPRODUCTION_ATTEMPTS, retry
+from bench.replays.case_attempts import REPRODUCTION_ATTEMPTS, retry
 from bench.runs import store
 from bench.runs.result import Run
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS

@@ -9,10 +9,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from bench import SKIP
 from bench.core.case import Case, Settings
 from bench.core.operations import Access, Invoke
 from bench.core.steps import AwaitDeadline, Heal, Inject, Send, StartClients, Step, Steps, Wait
-from bench.replays.reproduction import SKIP, ReplayOutcome, Reproduction, stored_violation, with_rate, without_rate
+from bench.replays.case_attempts import CaseAttempts
+from bench.replays.rates import with_rate, without_rate
+from bench.replays.reproduction import Purpose, ReplayOutcome
+from bench.replays.violations import stored_violation
 from bench.runs.result import Run
 from bench.runs.runner import run_case
 from faults.kinds import Cut, FailedFsync, Kill
@@ -64,13 +68,13 @@ def kept(bug: Bug, steps: tuple[Step, ...], folder: Path) -> Case:
     case = Case(system=str(write_config(DESIGN, folder)), workload="keys", body=Steps(steps=steps))
     run = run_once(case, bug, AS_FOUND)
     assert run.verdict.is_violation
-    return with_rate(case.with_violation(stored_violation(run.decisive, run.coverage)), [run] * 20)
+    return with_rate(case.with_violation(stored_violation(run.decisive, run.coverage)), [run] * 99)
 
 
 def answer(case: Case, bug: Bug | None, timing: Timing = AS_FOUND) -> ReplayOutcome:
-    reproduction = Reproduction(case)
-    reproduction.add(run_once(case, bug, timing))
-    return reproduction.outcome
+    attempts = CaseAttempts(case, Purpose.PROOF)
+    attempts.add(run_once(case, bug, timing))
+    return attempts.reproduction.outcome
 
 
 @pytest.mark.parametrize("scale", [1, pytest.param(LONG, marks=pytest.mark.long)])
@@ -148,4 +152,6 @@ def test_replay_a_case_file_and_its_generated_test_agree(
 
     assert replayed.exit_code == status, replayed.output
     tested.assert_outcomes(**{outcome: 2})
+    assert ("fixed: " in replayed.output) is ("not seen: " in tested.stdout.str()) is (status == 0)
+    assert "fixed: " not in tested.stdout.str()
     tested.stderr.fnmatch_lines(["test_finding.py::*: attempt 1*"])

@@ -21,6 +21,7 @@ from bench.commands.explore.junit import JunitCase, writing_junit
 from bench.commands.explore.summary import SearchReport
 from bench.core.case import Settings
 from bench.core.verdict import Verdict, Visibility
+from bench.replays.build import project_of
 from bench.report import terminal
 from bench.report.console import console, print_lines
 from bench.report.progress import showing
@@ -124,6 +125,7 @@ def _prepare(shared: CaseOptions, options: ExploreOptions) -> Search:
     )
     round_file, names = _file_and_names(options.rounds)
     runner = replace(prepare_runner(shared, "explore", round_file), keep_all=options.keep_all)
+    runner = runner.on_build(project_of(space.system), space.system)
     space = space.with_selection(names, known_rounds(runner.round_file), faults, options.nodes)
     keep_going = options.keep_going or options.dask is not None
     return Search(space, runner, seeds, keep_going=keep_going, resume=options.resume, ignored=options.ignored)

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from bench.core.errors import UnsupportedError, WaitTimeoutError
 from bench.core.user_code.timeouts import TimeLimitError
+from bench.core.violation import Place
 from faults.errors import UserError
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -41,6 +42,15 @@ def line_of(error: BaseException) -> str:
     """Return "file:line" of the innermost user frame, or "" if there is none."""
     frames = _user_frames(error)
     return f"{Path(frames[-1].filename).name}:{frames[-1].lineno}" if frames else ""
+
+
+def place_of_error(error: BaseException, kind: str) -> Place | None:
+    """Return the innermost statement of the user's code in the error's traceback, or None if there is none."""
+    frames = _user_frames(error)
+    if not frames:
+        return None
+    statement = next(iter(_source_lines(error)), "").strip()
+    return Place(Path(frames[-1].filename).name, frames[-1].lineno or 0, statement, kind)
 
 
 def headline(error: BaseException) -> str:

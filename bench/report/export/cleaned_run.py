@@ -66,8 +66,8 @@ class RunData(NamedTuple):
         return cls(
             # With the hash of an original, the receiver could test guesses for the secret that its copy lacks.
             structs.replace(manifest, is_export=True, sources=None),
-            None if case and case.applications else case,
-            tuple((name, smallest) for name, smallest in shrunk if not smallest.applications),
+            _without_builds(case) if case and not case.applications else None,
+            tuple((name, _without_builds(smallest)) for name, smallest in shrunk if not smallest.applications),
             run.results() or CheckResults(),
             [record for record in run.history_records() if record.at_s <= until_s],
             replace(evidence, history=(), timeline=tuple(map(_without_commands, evidence.timeline))),
@@ -146,7 +146,14 @@ class RunData(NamedTuple):
 
 def _without_project(record: PytestRecord) -> PytestRecord:
     """Leave out the names of the project's modules and runs, and the rates, which hold only for this machine."""
-    return PytestRecord(build=record.build and record.build.for_export(), tests=record.tests)
+    return PytestRecord(
+        build=record.build and record.build.for_export(), tests=record.tests, parameters=record.parameters
+    )
+
+
+def _without_builds(case: Case) -> Case:
+    """Leave out the names and hashes of the project's files. The receiver has another build anyway."""
+    return structs.replace(case, build=None, measured_on=None)
 
 
 def _outcome(results: CheckResults) -> object:

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from bench import PROGRAM
 from bench.core.verdict import Verdict, combined
-from bench.replays.reproduction import find_in
+from bench.replays.violations import find_in
 from bench.report import terminal
 from bench.report.export.cleaned_run import RunData
 from bench.runs import store

@@ -24,7 +24,9 @@ from bench.core.steps import Restart, StartClients, Step, Steps, StopClients, Wa
 from bench.core.text.phrases import without_middle
 from bench.core.timeline import Record, Remark, UntrackedSyscall, select
 from bench.core.verdict import CheckResult, Verdict, by_precedence, distinct_violations, first_violation, signature
-from bench.replays.reproduction import find_in, retry, stored_violation, with_rate
+from bench.replays.case_attempts import retry
+from bench.replays.rates import with_rate
+from bench.replays.violations import find_in, stored_violation
 from bench.report.terminal import advice_of
 from bench.runs import checking, store
 from bench.runs.manifest import RunKind

@@ -1,70 +1,16 @@
 """`--cluster-replay` repeats a failed test until it has reproduced or counts as fixed."""
 
 import json
-import linecache
-import shlex
 import shutil
-import subprocess
 from pathlib import Path
 
 import pytest
 
-from bench.replays.reproduction import SKIP
+from bench import SKIP
 from bench.report.export import export
 from bench.runs import store
-from tests.unit.bench.pytest_plugin.sessions import PLUGIN
-
-APP = """
-import random
-def is_right(cluster): return cluster.plan.seed != 0 and random.Random(cluster.plan.seed).random() >= {rate}
-"""
-FIXED = "def is_right(cluster): return True"
-TEST = """
-import app, pytest
-@pytest.mark.cluster(nodes=1)
-@pytest.mark.parametrize("key", ["a", "b"])
-def test_it(cluster, key):
-    cluster.put(key, "1")
-    assert key == "a" or app.is_right(cluster)
-"""
-
-
-class Project:
-    """A project with a flaky test, in which seed 0 always fails."""
-
-    def __init__(self, pytester: pytest.Pytester) -> None:
-        self.pytester = pytester
-        self.write(app=APP.format(rate=0.5), test_it=TEST)
-
-    def write(self, **modules: str) -> None:
-        self.pytester.makepyfile(**modules)
-        linecache.clearcache()
-
-    def run(self, *options: str | Path) -> pytest.RunResult:
-        return self.pytester.runpytest(*PLUGIN, "-p", "no:cacheprovider", *options)
-
-    def fail(self, *options: str) -> list[list[str]]:
-        """Run the tests, and return the arguments of each printed replay command."""
-        lines = self.run("--cluster-backend=simulated", *options).outlines
-        return [shlex.split(line)[2:] for line in lines if line.startswith("replay: pytest --cluster-replay=")]
-
-    def replay(self, *options: str | Path) -> tuple[int, str]:
-        """Return the exit status and the answer."""
-        result = self.run(*(options or ["--cluster-replay", "last"]))
-        _, _, answer = result.stdout.str().rpartition("= replay =")
-        return result.ret, answer.partition("\n")[2] or result.stderr.str()
-
-    @property
-    def first_run(self) -> Path:
-        return store.runs_in(self.pytester.path / "runs").runs[-1].folder
-
-
-@pytest.fixture
-def project(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> Project:
-    monkeypatch.setattr("sys.dont_write_bytecode", True)  # An edit may keep a file's size and time.
-    monkeypatch.setattr("bench.replays.repetition.MEASURING_ATTEMPTS", {"simulated": 20})
-    monkeypatch.setattr("bench.report.page.try_write_report", lambda _: None)
-    return Project(pytester)
+from tests.repositories import git
+from tests.unit.bench.pytest_plugin.projects import APP, FIXED, TEST, Project
 
 
 def test_the_printed_command_measures_the_failure_and_then_confirms_its_fix(project: Project) -> None:
@@ -121,7 +67,7 @@ def test_a_rate_holds_only_for_its_options(project: Project) -> None:
     project.write(app=FIXED)
     status, answer = project.replay("--cluster-replay=last", "--cluster-timeout-scale=3")
     assert status == SKIP
-    assert "never measured with these options" in answer
+    assert "never measured with timeout_scale 3" in answer
     assert "timeout_scale (1.0 then, 3.0 now)" in answer
 
 
@@ -195,7 +141,7 @@ def test_later(shared_cluster): raise SystemExit
 
 
 def test_a_failure_in_a_shared_cluster_repeats_the_earlier_tests(project: Project) -> None:
-    project.write(test_it=SHARED)
+    project.write(test_it=SHARED, app=APP.format(rate=1))
     first, second = project.fail("-k", "not later")
     assert "test_it.py:3 assert False" not in project.replay(*second)[1]
     assert project.replay(*second)[1].startswith("reproduced: 'test_it.py:4")
@@ -253,7 +199,7 @@ def test_bisect_skips_a_commit_with_a_broken_conftest_or_without_the_tests_file(
     (command,) = project.fail()
     conftest = project.pytester.makeconftest("import missing")
     result = project.run(*command)
-    result.assert_outcomes(errors=1)
+    result.stderr.fnmatch_lines(["*No module named 'missing'"])
     assert result.ret == SKIP
     conftest.unlink()
     (project.pytester.path / "test_it.py").unlink()
@@ -329,9 +275,9 @@ def test_a_run_from_elsewhere_replays_with_the_configuration_of_the_project(
         ("pytest evil.py::test_evil", SKIP, "cannot replay evil.py::test_evil: pytest does not find"),
         ("pytest other/test_it.py::test_it[b]", SKIP, "pytest does not find"),
         ("pytest test_it.py::test_it[c]", SKIP, "pytest does not find"),
-        ("pytest test_it.py::test_it[b] --cluster-system=evil.toml", 4, "refusing the run's system 'evil.toml'"),
-        ("pytest test_it.py::test_it[b] --cluster-workload=log@/bin/evil", 4, "refusing the run's workload"),
-        ("pytest 'test_it.py", 4, "the run's command is damaged"),
+        ("pytest test_it.py::test_it[b] --cluster-system=evil.toml", SKIP, "refusing the run's system 'evil.toml'"),
+        ("pytest test_it.py::test_it[b] --cluster-workload=log@/bin/evil", SKIP, "refusing the run's workload"),
+        ("pytest 'test_it.py", SKIP, "the run's command is damaged"),
     ],
 )
 def test_a_run_chooses_only_a_collected_test(project: Project, command: str, status: int, message: str) -> None:
@@ -372,14 +318,11 @@ def test_an_attempt_that_a_crashed_worker_has_left_unfinished_is_named(
 
 
 def test_the_answer_names_a_new_commit_and_uncommitted_changes(project: Project) -> None:
-    def git(*arguments: str) -> None:
-        subprocess.run(["git", "-c", "user.name=a", "-c", "user.email=a@b", *arguments], check=True)
-
     source = project.pytester.makefile(".go", server="one")
-    git("init")
-    git("add", "server.go")
-    git("commit", "-m", "first")
+    git(Path.cwd(), "init")
+    git(Path.cwd(), "add", "server.go")
+    git(Path.cwd(), "commit", "-m", "first")
     project.fail()
-    git("commit", "--allow-empty", "-m", "second")
+    git(Path.cwd(), "commit", "--allow-empty", "-m", "second")
     source.write_text("two")
-    assert "now), the uncommitted changes\n" in project.replay()[1]
+    assert "now), server.go\n" in project.replay()[1]

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
+from bench import SKIP
 from bench.commands.main import cli
 from bench.core.case import Case
 from bench.core.schedule import Clients, Schedule
@@ -64,7 +65,7 @@ def test_invalid_case_is_refused_with_file_and_location(
     assert was in content
     file.write_bytes(content.replace(was, becomes))
     result = replay(file)
-    assert result.exit_code == 2
+    assert result.exit_code == SKIP
     assert result.output.startswith(f"bench: {file}: ")
     assert len(result.output.splitlines()) == 1
     assert message in result.output

@@ -1,11 +1,15 @@
 """A replay answers for the violation for which its case was kept."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
+from math import comb
 from pathlib import Path
 
+import msgspec
 import pytest
 
+from bench import SKIP
+from bench.core.build import Build
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.coverage import Coverage, RoundResult
 from bench.core.steps import Inject, Steps
@@ -13,7 +17,11 @@ from bench.core.timeline import RoundEnded
 from bench.core.verdict import CheckResult, Verdict, distinct_violations
 from bench.core.violation import FailureSignature, Precondition, StoredViolation
 from bench.replays import case_file
-from bench.replays.reproduction import SKIP, ReplayOutcome, Reproduction, stored_violation, with_rate, with_repeat
+from bench.replays.answers import answer_lines
+from bench.replays.case_attempts import CaseAttempts
+from bench.replays.rates import with_rate, with_repeat
+from bench.replays.reproduction import Purpose, ReplayOutcome, Reproduction, passes_needed
+from bench.replays.violations import stored_violation
 from bench.runs.outcomes import FAILED_WAIT
 from bench.runs.result import Run
 from bench.runs.specs import LEFT_OUT
@@ -24,10 +32,10 @@ STUCK_EARLIER = replace(STUCK, signature=FailureSignature("no writes", faults=("
 LOST = CheckResult("check", Verdict.INVALID, "", signature=FailureSignature("lost write"))
 CRASHED = CheckResult("check", Verdict.CRASH, "", signature=FailureSignature("crash"))
 KEPT_LOSS = StoredViolation(
-    verdict="INVALID", signature=FailureSignature("lost write", faults=("pause",)), reproduced=6, attempts=6
+    verdict="INVALID", signature=FailureSignature("lost write", faults=("pause",)), reproduced=20, attempts=20
 )
 KEPT = StoredViolation(
-    verdict="OUTAGE", signature=FailureSignature("no writes", faults=("pause",)), round="r", reproduced=6, attempts=6
+    verdict="OUTAGE", signature=FailureSignature("no writes", faults=("pause",)), round="r", reproduced=20, attempts=20
 )
 CASE = Case(body=Rounds(rounds=(PlannedRound("r"),)))
 
@@ -42,11 +50,15 @@ def run(*results: CheckResult, missed: str = "", is_seen: bool = True, passes: i
     return Run(Path(), (CheckResult("outcome", Verdict.VALID, ""), *results), 0, None, coverage)
 
 
+def attempts_of(case: Case, run_once: Callable[[Case], Run], *ignored: str) -> CaseAttempts:
+    attempts = CaseAttempts(case, Purpose.PROOF, ignored=ignored)
+    list(attempts.run_all(run_once))
+    return attempts
+
+
 def replayed(runs: Iterable[Run], kept: StoredViolation = KEPT, *ignored: str) -> Reproduction:
-    reproduction = Reproduction(CASE.with_violation(kept), ignored)
     remaining = iter(runs)
-    list(reproduction.run_attempts(lambda _: next(remaining)))
-    return reproduction
+    return attempts_of(CASE.with_violation(kept), lambda _: next(remaining), *ignored).reproduction
 
 
 @pytest.mark.parametrize(
@@ -55,6 +67,62 @@ def replayed(runs: Iterable[Run], kept: StoredViolation = KEPT, *ignored: str) -
 def test_a_rarer_violation_needs_more_attempts(shown: int, attempts: int, needed: int | None) -> None:
     kept = StoredViolation(verdict="CRASH", signature=FailureSignature("crash"), reproduced=shown, attempts=attempts)
     assert kept.attempts_needed == needed
+
+
+def rate(shown: int, attempts: int) -> StoredViolation:
+    return StoredViolation(verdict="OUTAGE", signature=KEPT.signature, round="r", reproduced=shown, attempts=attempts)
+
+
+@pytest.mark.parametrize("true_rate", [0.003, 0.02, 0.05, 0.1, 0.3, 0.5, 0.9])
+@pytest.mark.parametrize("attempts", [1, 4, 6, 30])
+def test_the_chance_of_a_false_fix_is_at_most_one_percent_at_every_rate(true_rate: float, attempts: int) -> None:
+    def chance(shown: int) -> float:
+        passes = passes_needed(rate(shown, attempts))
+        assert passes is not None
+        return comb(attempts, shown) * true_rate**shown * (1 - true_rate) ** (attempts - shown + passes)
+
+    assert sum(map(chance, range(1, attempts + 1))) <= 0.01
+
+
+def test_only_a_regression_test_has_a_cap_and_it_claims_no_fix() -> None:
+    case = CASE.with_violation(rate(2, 30))
+    regression = CaseAttempts(case, Purpose.REGRESSION_TEST)
+    assert len(list(regression.run_all(lambda _: run()))) == 40
+    assert answer_lines(regression.reproduction)[0].startswith("not seen: ")
+    proof = attempts_of(case, lambda _: run())
+    assert (proof.reproduction.outcome, len(proof.runs)) == (ReplayOutcome.FIXED, 266)
+
+
+def build(**programs: str) -> Build:
+    return Build(system="mydb", programs={"db": "buggy", "config": "usual"} | programs)
+
+
+@pytest.mark.parametrize(
+    ("found_on", "measured_on", "now", "line"),
+    [
+        (build(), build(), build(), "this very build has failed before"),
+        (build(), build(), build(db="fixed"), "fixed: "),
+        (None, None, build(), "fixed: "),
+        (build(), build(), msgspec.structs.replace(build(), label="new classes"), "fixed: "),
+        (build(), build(db="later"), build(db="later"), "this very build has failed before"),
+        (build(), build(db="later"), build(db="fixed"), "measured on other sources than the failure's: db"),
+        (build(), build(config="provoking"), build(db="no fix"), "with a change of config that is now undone"),
+    ],
+)
+def test_a_case_is_fixed_only_on_a_new_build_for_which_its_rate_holds(
+    found_on: Build | None, measured_on: Build | None, now: Build, line: str
+) -> None:
+    found = CASE.with_violation(KEPT).failed_on(found_on)
+    smallest = found.with_violation(None).with_body(nodes=1).with_violation(KEPT).failed_on(measured_on)
+    case = Case.from_json(smallest.shrunk_from(found).to_json())
+    for purpose in Purpose.PROOF, Purpose.REGRESSION_TEST:
+        attempts = CaseAttempts(case, purpose, build=now)
+        list(attempts.run_all(lambda _: run()))
+        if purpose is Purpose.PROOF:
+            assert line in "\n".join(answer_lines(attempts.reproduction))
+            assert (attempts.reproduction.exit_status == 0) is line.startswith(("fixed", "measured"))
+        else:
+            assert attempts.reproduction.outcome is ReplayOutcome.NOT_SEEN
 
 
 @pytest.mark.parametrize(
@@ -84,7 +152,7 @@ def test_it_is_fixed_only_after_enough_attempts_that_met_its_precondition(
 ) -> None:
     reproduction = replayed(runs)
     assert reproduction.outcome == answer
-    assert len(reproduction.runs) == attempts
+    assert len(reproduction.attempts) == attempts
     assert reproduction.exit_status == status
 
 
@@ -99,10 +167,10 @@ def test_it_is_fixed_only_after_enough_attempts_that_met_its_precondition(
 )
 def test_the_case_as_it_was_found_has_the_last_word(original: Run, answer: ReplayOutcome) -> None:
     found = CASE.with_violation(KEPT).with_body(nodes=5)
-    reproduction = Reproduction(Case.from_json(CASE.with_violation(KEPT).shrunk_from(found).to_json()))
-    list(reproduction.run_attempts(lambda case: original if case == found else run()))
-    assert reproduction.outcome is answer
-    assert ("was not reproduced" in reproduction.lines()[0]) == (not reproduction.failed)
+    smallest = Case.from_json(CASE.with_violation(KEPT).shrunk_from(found).to_json())
+    attempts = attempts_of(smallest, lambda case: original if case == found else run())
+    assert attempts.reproduction.outcome is answer
+    assert ("was not reproduced" in answer_lines(attempts.reproduction)[0]) == (not attempts.failed)
 
 
 @pytest.mark.parametrize("during", [("pause",), ()])
@@ -148,25 +216,25 @@ def test_a_case_without_a_precondition_gets_one_with_its_own_deadline(tmp_path: 
 
 
 def test_the_next_bug_is_reported_apart() -> None:
-    assert replayed([run(STUCK_EARLIER, missed="it timed out")] * 9).lines() == [
+    assert answer_lines(replayed([run(STUCK_EARLIER, missed="it timed out")] * 9)) == [
         "failed: an attempt had another violation, OUTAGE 'no writes after cut'",
         (
             "  'no writes after pause' was not reproduced in 1 attempt, of which 1 proved nothing "
-            "(another violation may have hidden it (no writes after cut)); before, 6 of 6 failed"
+            "(another violation may have hidden it (no writes after cut)); before, 20 of 20 failed"
         ),
         "another violation, in 1 of 1 attempt: no writes after cut",
     ]
 
 
 def test_a_fix_comes_with_both_measurements() -> None:
-    (line,) = replayed([run()] * 9).lines()
-    assert line == "fixed: 'no writes after pause' was not reproduced in 2 attempts; before, 6 of 6 failed"
+    (line,) = answer_lines(replayed([run()] * 9))
+    assert line == "fixed: 'no writes after pause' was not reproduced in 2 attempts; before, 20 of 20 failed"
 
 
 def test_a_violation_that_is_ignored_is_counted_but_does_not_change_the_status() -> None:
     reproduction = replayed([run(STUCK_EARLIER)] * 9, KEPT_LOSS, "no writes after cut")
     assert reproduction.exit_status == 0
-    assert reproduction.lines()[-1] == "ignored, in 2 of 2 attempts: no writes after cut"
+    assert answer_lines(reproduction)[-1] == "ignored, in 2 of 2 attempts: no writes after cut"
 
 
 def test_a_similar_violation_that_is_ignored_is_another_one() -> None:
@@ -210,7 +278,7 @@ def test_a_case_keeps_its_rate_and_loses_repetitions_only_if_every_replay_failed
     assert stored.violation.attempts == 2 + passed
 
 
-@pytest.mark.parametrize(("times", "needed"), [(1, None), (9, 2)])
+@pytest.mark.parametrize(("times", "needed"), [(1, None), (9, 1)])
 def test_the_rate_does_not_hold_for_fewer_repetitions(times: int, needed: int | None) -> None:
     case = with_repeat(Case(body=Rounds(rounds=(PlannedRound("r"),), repeat=6), violation=KEPT), times)
     assert case.violation is not None
@@ -218,17 +286,17 @@ def test_the_rate_does_not_hold_for_fewer_repetitions(times: int, needed: int | 
 
 
 def test_an_attempt_whose_repetitions_another_violation_has_ended_shows_no_fix() -> None:
-    reproduction = Reproduction(CASE.repeated(5).with_violation(KEPT_LOSS), ["no writes after cut"])
-    list(reproduction.run_attempts(lambda _: run(STUCK_EARLIER)))
-    assert reproduction.outcome is ReplayOutcome.INCONCLUSIVE
+    attempts = attempts_of(
+        CASE.repeated(5).with_violation(KEPT_LOSS), lambda _: run(STUCK_EARLIER), "no writes after cut"
+    )
+    assert attempts.reproduction.outcome is ReplayOutcome.INCONCLUSIVE
 
 
 def test_a_fix_need_not_reach_a_state_that_the_failure_has_not_reached() -> None:
     found = CASE.with_violation(stored_violation(STUCK, run(STUCK, is_seen=False).coverage))
     smallest = with_rate(found.with_body(nodes=1), [run(STUCK, missed="it stopped", stopped=True)] * 6)
-    reproduction = Reproduction(smallest.shrunk_from(found))
-    list(reproduction.run_attempts(lambda _: run(is_seen=False)))
-    assert reproduction.outcome is ReplayOutcome.FIXED
+    attempts = attempts_of(smallest.shrunk_from(found), lambda _: run(is_seen=False))
+    assert attempts.reproduction.outcome is ReplayOutcome.FIXED
 
 
 def test_a_fix_needs_only_the_faults_that_the_first_failure_and_its_replays_share() -> None:

@@ -12,7 +12,7 @@ from bench.core.case import Case
 from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.core.violation import FailureSignature
 from bench.replays import case_file
-from bench.replays.reproduction import without_rate
+from bench.replays.rates import without_rate
 from bench.runs.result import Run
 from bench.runs.runner import run_case
 from bench.search.case_result import CaseResult
