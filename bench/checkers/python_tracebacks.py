@@ -46,11 +46,14 @@ CONNECTION_CLASS = re.compile(
 )
 CONNECTION_MESSAGE = re.compile(
     r"(?i)connection (was |is )?(reset|refused|abort|closed|lost|broken)|(closed|lost) (the )?connection|broken pipe"
-    r"|timed out|no route to host|network is unreachable|endpoint is not connected"
+    r"|timed out|timeout expired|no route to host|(network|host) is (unreachable|down)|endpoint is not connected"
+    r"|connect call failed|name or service not known|failure in name resolution|EOF occurred in violation of protocol"
 )
-ON_SOCKET = re.compile(r"sock|recv|connection\.py")
+ON_SOCKET = re.compile(r"sock|recv|\.send(all|to|msg)?\(|\b[rw]file\b|\.makefile\(|connection\.py")
 END_OF_STREAM = re.compile(r"EOFError|OSError: \[Errno 9\]")
 """The errors of a closed connection that a file can raise too."""
+CLOSED_LISTENER = ("socket.py accept", "OSError: [Errno 22] Invalid argument")
+"""The frame and the error of a thread whose listener was shut down, which is the usual way to end an accept loop."""
 MAX_DYING_THREADS = 100
 MAX_SKIPPED_LINES = 10_000
 """The number of other lines after which a traceback counts as cut off."""
@@ -119,6 +122,7 @@ class _Traceback:
 
     def result(self, line: str) -> LoggedException:
         is_closed = END_OF_STREAM.match(line) and ON_SOCKET.search(f"{self.frame} {self.source}")
+        is_closed = is_closed or (self.frame, line) == CLOSED_LISTENER
         return LoggedException(line, "" if is_closed or is_connection_error(line) else self.thread)
 
 
