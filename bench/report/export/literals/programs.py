@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from bench.report.export.literals import settings
-from bench.report.export.literals.values import NAME, Literal, literal_in, looks_random, secret_name
+from bench.report.export.literals.values import NAME, Literal, literal_in, secret_name
 
 HASH_COMMENTS = {".py", ".rb", ".ex", ".exs"}
 SUFFIXES = HASH_COMMENTS | {".go", ".js", ".mjs", ".cjs", ".ts", ".java", ".kt", ".scala", ".rs", ".lua", ".cs"}
@@ -74,8 +74,12 @@ def _values(before: Sequence[Token], name: Token, after: Sequence[Token]) -> Ite
         yield number[1]
     if name.text:  # As in ``get("PASSWORD", "X")`` or ``add_argument("--password", default="X")``.
         argument = re.match(r'(?:, (?:\n )*|[^()]*? default = )" (?!: )', shape)
-        if argument and not _is_name(value := after[argument[0].count(" ") - 1].text):
+        callee = re.search(r"(\w+) \( $", head)
+        is_default = callee and LOOKUP.search(callee[1])
+        if argument and (not _is_name(value := after[argument[0].count(" ") - 1].text) or is_default):
             yield value
+    elif head.endswith("( & ") and (flag := re.match(r', " , " ', shape)):  # Go's ``flag.StringVar(&password, ...)``.
+        yield after[flag[0].count(" ") - 1].text
     is_target = re.search(r"(?:^|\n )(?:\w+ , )*(?:(?:var|let|const) )?$", head)
     sign = (
         re.match(r"\( (?:self )?\) [^=()\"\n]*(?:\n )?return ", shape)
@@ -94,8 +98,7 @@ def _values(before: Sequence[Token], name: Token, after: Sequence[Token]) -> Ite
 
 def _is_name(text: str) -> bool:
     """Return whether a string names something, such as an option or a secret's variable, and so is no value."""
-    is_variable = re.fullmatch(r"[A-Za-z_.-]+", text) and secret_name(text) and not looks_random(text)
-    return text.startswith("-") or bool(is_variable and (text.isupper() or text.isalpha()))
+    return text.startswith("-") or bool(re.fullmatch(r"[A-Z_.-]+", text) and secret_name(text))
 
 
 def _strings(tokens: Sequence[Token], setter: str) -> Iterator[str]:

@@ -27,7 +27,7 @@ BREAK = re.compile(r"[\r\n]")
 COMMENT = re.compile(r"(?:^|\s)(?:#|//|;|--\s|<!--)")
 WORD = re.compile(
     r"""(?P<quote>["']{3}|["'])(?P<quoted>(?s:.)*?)(?P=quote)(?!'?\w)"""
-    r"""|["']?(?P<bare>(?:\$\([^)\r\n]*\)|\{\{[^}\r\n]*\}\}|\$\{[^}\r\n]*\}|[^\s"']|["'](?=\w))+)"""
+    r"""|["']?(?P<bare>(?:\$\([^)\r\n]*\)|\{\{[^}\r\n]*\}\}|\$\{[^}\r\n]*\}|`[^`\r\n]*`|[^\s"']|["'](?=\w))+)"""
 )
 SIGN = re.compile(r"""["'\]]*[ \t]*(?:[:?+]?=[=>]?|:(?!:)|(?<=\s)(?=\{\s))[ \t]*(?:(?:!!|&)[\w-]+[ \t]+)?""")
 NOTHING = re.compile(r"(?:(?P<block>[|>][-+\d]*|<<-?\W?\w+\W?|\\)|[\[{(])?[ \t]*(?:(?<!\S)#.*)?")
@@ -166,10 +166,13 @@ def _following(before: str, name: str, line: str, is_prose: bool) -> Iterator[st
     arguments = re.split(r"\s(?:#|\|\|?|&&|\d?>|-)", line)[0] if not is_prose else line
     matches = list(WORD.finditer(arguments))
     words = [_word(match[0]) for match in matches]
-    for position, (match, word) in enumerate(zip(matches[:3], words, strict=False)):
+    is_sql = line.lower().startswith(" for ")  # As in ``SET PASSWORD FOR app = 'X'``.
+    for position, (match, word) in enumerate(zip(matches, words, strict=True)):
         is_string = match["quote"] and match[0] == match[0].strip() and not word.startswith(" ")
-        is_next = position == 0 or words[position - 1].lower() in ("by", "is")
-        if looks_random(word.rstrip(".")) or (is_string and is_next):
+        is_next = (
+            position == 0 or words[position - 1].lower() in ("by", "is") or (words[position - 1] == "=" and is_sql)
+        )
+        if (position < 3 and looks_random(word.rstrip("."))) or (is_string and is_next):
             yield word if match["quote"] else word.rstrip(".")
     if not words or name.lower() == "identified":
         return

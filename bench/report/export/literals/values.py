@@ -7,7 +7,7 @@ from typing import NamedTuple
 from bench.core import secrets
 
 NAME = re.compile(r"(?<![\w.-])[\w.-]{2,100}(?![\w.-])")
-PASSWORD = re.compile(r"(?i)(?:(?:^|[_.-]|root|bind)(?:pwd?|psk)|passcode|^identified)$")
+PASSWORD = re.compile(r"(?i)(?:(?:^|[_.-]|root|bind)(?:pwd?|psk)|passcode|setcookie|^identified)$")
 """Names of passwords that `bench.core.secrets` does not replace, because they also have other meanings."""
 VAGUE = re.compile(r"(?i)-*(?:auth|authorization|cookie|creds)")
 """Names whose value is usually a method or a mode, as in ``--auth peer``."""
@@ -18,6 +18,8 @@ ABOUT_A_SECRET = re.compile(
 """Names such as TOKEN_HEADER or password_policy, whose value describes a secret."""
 DEFAULT = re.compile(r"\$\{(?P<name>[\w.]+)(?::?[-=]|:(?![?+\d]))(?P<value>[^{}\n]*)\}")
 """A variable with a default, as a shell or Spring writes it."""
+ECHOED = re.compile(r"(?:\$\(|`)(?:echo|printf)(?: -\w+| ['\"]?%s['\"]?)* (?P<value>[^|)`]*)[^)`]*[)`]")
+"""A command whose output comes from its own argument, as in ``$(echo X | base64 -d)``."""
 REFERENCE = re.compile(
     r"\$\{[^{}]*\}?|\$\([^)]*\)?|\$(?:[A-Z_][A-Z\d_]*|[a-z_]+|\d)\b|\{\{[^{}\"']*(?:\}\}|$)|\{[\w.:!\[\]()'-]*\}"
     r"|^`.*|%\(\w+\)s|%\w+%|%[sdvqr]\b|^<[a-z_ -]+>$"
@@ -52,7 +54,9 @@ def secret_name(name: str) -> str:
 
 def literal_in(name: str, value: str) -> str:
     """Return the part of a value that may be the secret of the `secret_name` `name`, or "" if it has none."""
-    value = DEFAULT.sub(r"\g<value>", value)
+    while DEFAULT.search(value):  # A default may have a default.
+        value = DEFAULT.sub(r"\g<value>", value)
+    value = ECHOED.sub(r"\g<value>", value)
     parts = REFERENCE.sub("\0", PLACEHOLDER.sub("\0", value)).split("\0")
     longest = max((part.strip(" \t\r\n\"'") for part in parts), key=len)
     longest = re.sub(r"(?i)^(?:bearer|basic) +", "", longest)

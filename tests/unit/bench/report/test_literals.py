@@ -74,11 +74,20 @@ NAMED = {
         "export DB_PASSWORD=${DB_PASSWORD:-@}",
         ': "${DB_PASSWORD:=@}"',
         'PASSWORD="${1:-@}"',
+        "PASSWORD=${FIRST:-${SECOND:-@}}",
+        "PASSWORD=$(echo @ | base64 -d)",
+        "PASSWORD=`printf %s @`",
+        "erl -setcookie @",
         "mydb --password \\\n  @",
         "java -Ddb.password=@ Main",
         'curl -H "X-Vault-Token: @" db',
     ],
-    ".sql": ["CREATE USER app WITH PASSWORD '@' VALID UNTIL 'infinity';", "CREATE USER app IDENTIFIED BY '@';"],
+    ".sql": [
+        "CREATE USER app WITH PASSWORD '@' VALID UNTIL 'infinity';",
+        "CREATE USER app IDENTIFIED BY '@';",
+        "CREATE USER app IDENTIFIED WITH ed25519 BY '@';",
+        "SET PASSWORD FOR app = '@';",
+    ],
     ".py": [
         'PASSWORD = os.environ.get("DB_PASSWORD", "@")',
         'password = os.getenv("X") or "@"',
@@ -101,6 +110,7 @@ NAMED = {
         "const password string = `@`",
         'var token = []byte("@")',
         'flag.String("password", "@", "of the user")',
+        'flag.StringVar(&password, "p", "@", "of the user")',
         'Options{\n\tPassword: "@",\n}',
     ],
     ".java": ['config.setPassword("@");', 'p.put("password",\n  "@");', 'char[] password =\n  "@".toCharArray();'],
@@ -144,6 +154,8 @@ HARMLESS = {
         'export DB_PASSWORD="${DB_PASSWORD:?must be set}"',
         "DB_PASSWORD=REDACTED-1 exec mydb",
         "vault token create",
+        'PASSWORD=$(echo "$ENCODED" | base64 -d)',
+        "PASSWORD=${FIRST:-${SECOND}}",
         "initdb --auth peer --pwfile admin.txt --no-password --locale C",
         "# The root token is fixed, and a password would not help.",
         'cd "$(pwd)" && echo "$PASSWORD" | mydb login',
@@ -188,3 +200,14 @@ def test_a_literal_is_found_in_any_encoding(encoding: str) -> None:
 )
 def test_a_word_that_looks_like_a_password_counts_in_more_places(text: str) -> None:
     assert values(".txt", text.replace("@", "hunter2")) == {"hunter2"}
+
+
+@pytest.mark.parametrize("password", ["supersecret", "MyPassword"])
+@pytest.mark.parametrize("text", ['os.getenv("DB_PASSWORD", "@")', 'db.set_password("@")', 'token = SecretStr("@")'])
+def test_a_password_may_read_like_the_name_of_one(text: str, password: str) -> None:
+    assert values(".py", text.replace("@", password)) == {password}
+
+
+def test_the_default_of_a_lookup_is_never_a_name() -> None:
+    assert values(".py", 'os.getenv("DB_PASSWORD", "TOPSECRET")') == {"TOPSECRET"}
+    assert values(".py", 'NAMES = ("DB_PASSWORD", "PGPASSWORD")') == set()
