@@ -33,7 +33,11 @@ SECRET_PART = re.compile(rf"(?i){SECRET_WORD}s?[_.-](?!.*(?:file|path|dir|sock|u
 """A name such as SECRET_KEY_BASE or TOKEN_PROD, but not PASSWORD_FILE."""
 NO_SECRET = re.compile(rf"(?i)true|false|yes|off|none|null|trust|{REDACTED}|{SECRET_WORD}")
 """Switches, and a password such as "password", whose replacement would garble every setting of that name."""
-WELL_KNOWN = re.compile("(?i)admin|bench|default|example|guest|mariadb|mysql|postgres|rabbitmq|redis|root|test|user")
+WELL_KNOWN = re.compile(
+    "(?i)admin|bench|client|cluster|default|example|guest|localhost|pytest|python|root|server|tests?|user"
+    "|consul|etcd|galera|kafka|mariadb|mongo(?:db?)?|mysql|nats|nomad|patroni|postgres(?:ql)?|rabbitmq|redis"
+    "|valkey|vault|zookeeper"
+)
 """Default passwords. They also name programs and users, so their replacement would garble paths and commands."""
 CREDENTIALS = (
     re.compile(r"""://[^\s/:]*:(?!\d+[,;])([^\s/"\\]+)(?=@)"""),  # Not the port in n1@http://a:7001,n2@http://b:7002.
@@ -52,12 +56,15 @@ SETTINGS = (
     re.compile(rf"(?=(?<![\w-])(?P<name>--?[\w.-]+)[ \t]+(?!-)(?:{QUOTED}|{BARE}))"),
 )
 """A name with its value, in a configuration file or a command line. Only the first pattern applies to a program."""
-REFERENCE = re.compile(r"^\$[\w({]|^`|\{[\w.:-]*\}|^%s$")
-"""A value of a setting that only refers to a secret, such as a field or a shell's variable."""
+REFERENCE = re.compile(r"^\$[\w({]|^`|\{[\w.:-]*\}|^%s$|^\{[\w.]+[\[(](?:'\w+'|[\w.]*)[\])]\}$")
+"""A value of a setting that only refers to a secret: a field, a shell's variable, or a lookup in an f-string."""
 ENDS_WITH_ESCAPE = re.compile(r"(?:\\[nrt]|\\u[\da-fA-F]{4}|\\x[\da-f]{2}|%[\dA-F]{2}|\[[\d;]*m)\Z")
 """An escaped character or a terminal's colour code. It ends with a letter or a digit, but is no part of a word."""
 MAX_ESCAPE_CHARS = 24
 ELLIPSIS = "..."
+SHORTENED_DIFF = re.compile(r"Skipping \d+ identical \w+ characters in diff|is contained here:")
+"""The heading of a comparison in which pytest has cut both ends of two texts, without an ellipsis."""
+DIFF_LINE = re.compile(r"(?m)^(?:E(?= ))? *(?:[-+] )?(.*)")
 
 
 class Span(NamedTuple):
@@ -167,9 +174,17 @@ def merged(spans: Iterable[Span]) -> list[Span]:
     return result
 
 
+def _cuts(text: str) -> Iterator[tuple[int, int]]:
+    """Yield the start and end of each place where pytest may have left out a part of a value."""
+    yield from (match.span() for match in re.finditer(re.escape(ELLIPSIS), text))
+    if heading := SHORTENED_DIFF.search(text):
+        for line in DIFF_LINE.finditer(text, heading.end()):
+            yield from ((edge, edge) for edge in line.span(1))
+
+
 def _cut_places(text: str, words: Iterable[str]) -> Iterator[Span]:
-    """Yield each place where an ellipsis follows the beginning of one of the words, or precedes its end."""
-    cuts = [match.span() for match in re.finditer(re.escape(ELLIPSIS), text)]
+    """Yield each place where a cut follows the beginning of one of the words, or precedes its end."""
+    cuts = list(_cuts(text))
     for word in words if cuts else ():
         for start, end in cuts:
             head = text.find(word[:MIN_CHARS], max(0, start - len(word)), start)
@@ -218,7 +233,7 @@ class Secrets:
         return REDACTED.join(text[start:end] for start, end in kept)
 
     def hide_abbreviated(self, text: str) -> str:
-        """Like `hide`, and also hide the rest of a secret that an ellipsis has cut, as in pytest's assertions."""
+        """Like `hide`, and also hide the rest of a secret that pytest has cut. Pass a whole message, not its lines."""
         return self.hide(text, _cut_places(text, set[str]().union(*self._spellings.copy().values())))
 
     def _is_in_path(self, text: str, span: Span) -> bool:

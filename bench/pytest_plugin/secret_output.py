@@ -42,7 +42,10 @@ def _hidden(value: Any, hide: Callable[[str], str]) -> Any:
     if isinstance(value, str):
         return hide(value)
     if isinstance(value, dict):
-        return {key: part if key in ("path", "type", "style") else _hidden(part, hide) for key, part in value.items()}
+        if lines := value.get("lines"):  # Only its heading shows that the lines of a diff are cut.
+            value = value | {"lines": hide("\n".join(lines)).split("\n")}
+        kept = ("path", "type", "style", "lines")
+        return {key: part if key in kept else _hidden(part, hide) for key, part in value.items()}
     if isinstance(value, list | tuple):
         return type(value)(_hidden(part, hide) for part in value)
     return value

@@ -71,10 +71,11 @@ def classify(raised: BaseException, phase: Phase, cluster: Cluster, manifest: Ma
     hide = cluster.backend.state.secrets.hide_abbreviated
     location = line_of(raised) if result.reason.startswith(line_of(raised)) else ""
     reason = location + hide(result.reason.removeprefix(location))
+    details = hide("\n".join(result.details)).split("\n") if result.details else ()
     place = place_of_error(raised, _kind_of_place(result, raised)) if location else None
     if place:
         place = structs.replace(place, statement=hide(place.statement))
-    return replace(result, reason=reason, details=tuple(map(hide, result.details)), place=place)
+    return replace(result, reason=reason, details=tuple(details), place=place)
 
 
 def _kind_of_place(result: CheckResult, raised: BaseException) -> str:

@@ -124,3 +124,16 @@ def test_a_history_hides_a_secret_in_an_error_but_its_client_gets_the_real_messa
     returned = history.completed(number, Response(Outcome.FAILED, "denied", message="not s3cret"), 1)
     assert returned.response.message == "not s3cret"
     assert [op.response.message for op in history] == ["not REDACTED"]
+
+
+@pytest.mark.parametrize("word", ["postgres", "postgresql", "patroni", "etcd", "mongodb", "cluster"])
+def test_a_password_that_names_a_program_is_no_secret(word: str) -> None:
+    assert of_variables({"DB_PASSWORD": word, "API_TOKEN": f"{word}42"}) == {f"{word}42"}
+
+
+@pytest.mark.parametrize(
+    ("field", "is_literal"),
+    [("{os.environ['PW']}", False), ("{quote(password)}", False), ("{os.getenv('PW','hunter2')}", True)],
+)
+def test_a_lookup_in_an_f_string_is_no_secret_unless_it_has_a_default(field: str, is_literal: bool) -> None:
+    assert bool(of_settings(f'DSN = f"postgres://app:{field}@db/app"', is_program=True)) is is_literal

@@ -17,6 +17,15 @@ def test_abbreviated(cluster, padding):
     lines = ["x" * padding + os.environ["DB_PASSWORD"]] * 9
     assert lines == []
 
+def test_diff_after_the_secret(cluster):
+    assert "x" * 50 + LINES[0] + ": refused" == "x" * 50 + LINES[0] + ": retried"
+
+def test_diff_before_the_secret(cluster):
+    assert "1 " + os.environ["DB_PASSWORD"] + "x" * 50 == "2 " + os.environ["DB_PASSWORD"] + "x" * 50
+
+def test_contained(cluster):
+    assert "refused" not in "x" * 50 + LINES[0] + ": refused"
+
 def test_exception(cluster):
     print(LINES)
     try:
