@@ -121,8 +121,8 @@ class _Traceback:
         return found[0].removesuffix(":") if CONVENTIONAL_NAME.search(name) or is_class or is_raised else ""
 
     def result(self, line: str) -> LoggedException:
-        is_closed = END_OF_STREAM.match(line) and ON_SOCKET.search(f"{self.frame} {self.source}")
-        is_closed = is_closed or (self.frame, line) == CLOSED_LISTENER
+        is_ended = END_OF_STREAM.match(line) and ON_SOCKET.search(f"{self.frame} {self.source}")
+        is_closed = is_ended or (self.frame, line) == CLOSED_LISTENER
         return LoggedException(line, "" if is_closed or is_connection_error(line) else self.thread)
 
 

@@ -69,12 +69,12 @@ PROGRAMS = {
     "a group as a cause": ("run(during, lambda: fail(group(raised(bug))), reset)", [], [RESET]),
     "a closed pipe": ("run(multiprocessing.Pipe()[0].recv)", [], ["EOFError"]),
     "a closed socket": (
-        "peer = socket.socket(); peer.close(); run(lambda: peer.sendall(b'x'))",
+        "peer = socket.socket(); peer.close()\nrun(lambda: peer.sendall(b'x'))",
         [],
         ["OSError: [Errno 9] Bad file descriptor"],
     ),
     "a closed stream": (
-        "import pickle; rfile = socket.socketpair()[0].makefile('rb'); run(lambda: pickle.load(rfile))",
+        "import pickle; rfile = socket.socketpair()[0].makefile('rb')\nrun(lambda: pickle.load(rfile))",
         [],
         ["EOFError: Ran out of input"],
     ),
