@@ -14,15 +14,18 @@ SECRETS = pytest.StashKey[set[Secrets]]()
 
 
 def hide_secrets(item: pytest.Item, report: pytest.TestReport, of_clusters: Iterable[Secrets]) -> None:
-    """Hide secrets in the report's failure, with its source lines and variables, and in the test's captured output."""
+    """Hide secrets in the report's failure, with its source lines and variables, its output and its properties."""
     item.stash.setdefault(SECRETS, set()).update(of_clusters)
     given = of_variables(os.environ).union(*item.stash[SECRETS])
-    if not given or not (report.longrepr or report.sections):
+    if not given or not (report.longrepr or report.sections or report.user_properties):
         return
     paths = [path for secrets in item.stash[SECRETS] for path in secrets.paths]
     hide = Secrets(given, paths=(str(item.config.rootpath), *paths)).hide_abbreviated
     # The bench's own section hides what it quotes, and its commands must stay whole.
     report.sections = [(title, text if SECTION in title.split() else hide(text)) for title, text in report.sections]
+    for position, (name, value) in enumerate(report.user_properties):
+        if not str(name).startswith(f"{SECTION}_") and hide(str(value)) != str(value):
+            report.user_properties[position] = (name, hide(str(value)))
     if hasattr(report, "wasxfail"):
         report.wasxfail = hide(report.wasxfail)
     if isinstance(report.longrepr, tuple):

@@ -119,7 +119,7 @@ def test_a_case_file_passes_only_if_it_is_conclusive(
 def test_rounds_pass_if_a_later_attempt_is_conclusive(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, attempts: int, outcome: str, verdict: str
 ) -> None:
-    monkeypatch.setattr("bench.replays.reproduction.MAX_INCONCLUSIVE_ATTEMPTS", 2)
+    monkeypatch.setattr("bench.replays.case_attempts.MAX_INCONCLUSIVE_ATTEMPTS", 2)
     make_unknown(monkeypatch, attempts)
     write_rounds(pytester.path)
     tests = "del pytestmark\ndef test_it(run_rounds): run_rounds(PlannedRound('harmless'), writers=3, file='rounds.py')"

@@ -353,7 +353,7 @@ def test_a_case_that_never_meets_its_precondition_is_skipped(
 def test_rounds_are_run_by_name_and_prove_nothing_unless_they_complete(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("bench.replays.reproduction.MAX_INCONCLUSIVE_ATTEMPTS", 1)
+    monkeypatch.setattr("bench.replays.case_attempts.MAX_INCONCLUSIVE_ATTEMPTS", 1)
     write_rounds(pytester.path)
     tests = f"""
 del pytestmark

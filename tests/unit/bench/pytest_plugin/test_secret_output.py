@@ -33,7 +33,8 @@ def test_exception(cluster):
     except ValueError as error:
         raise KeyError("no port") from error
 
-def test_skip(cluster):
+def test_skip(cluster, record_property):
+    record_property("output", LINES)
     pytest.skip(LINES[0])
 
 @pytest.fixture
