@@ -5,6 +5,7 @@ import subprocess
 
 import pytest
 
+from bench import SKIP
 from tests.forked import run_python
 from tests.live.terminal import Terminal
 
@@ -53,5 +54,5 @@ def test_each_attempt_counts_whatever_the_configuration_of_pytest(terminal: Term
 )
 def test_a_scenario_that_has_tested_nothing_is_an_error(terminal: Terminal, scenario: str, reason: str) -> None:
     done = replay(terminal, scenario)
-    assert done.returncode == 2
+    assert done.returncode == SKIP
     assert reason in done.stderr.partition("bench: cannot replay mine on konsul: ")[2]

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 import psutil
 import pytest
 
+from bench import SKIP
 from bench.backends.live.waiting import wait_until
 from bench.control.client import find
 from faults.processes.managed import is_alive
@@ -123,7 +124,7 @@ def test_commands_take_an_application_and_become_a_test(terminal: Terminal) -> N
     assert '"poller.py", f"http://{{client:{' in source
     assert 'cluster.network.isolate("alice")' in source
     assert "hunter2" not in source
-    assert "--as-test" in bench(terminal, "replay last", 2)
+    assert "--as-test" in bench(terminal, "replay last", SKIP)
     assert "1 passed" in run_generated_test(terminal)
 
 

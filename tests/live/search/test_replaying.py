@@ -13,6 +13,7 @@ from pathlib import Path
 import psutil
 import pytest
 
+from bench import SKIP
 from bench.backends.live.waiting import wait_until
 from bench.core.case import Case, LoadSize, PlannedRound, Rounds, Settings
 from bench.core.timeline import RecoveryFinished, RecoveryOutcome
@@ -33,6 +34,7 @@ MAIN = """
 import os, runpy
 from bench.search import shrinker
 shrinker.RATE_ATTEMPTS = 1
+shrinker.THIN_FAILURES = 0
 os.dup2(1, 2)
 runpy.run_module("bench", run_name="__main__")
 """
@@ -92,7 +94,7 @@ def test_each_attempt_reports_why_its_cluster_did_not_start(bench: Start, tmp_pa
         "replay", RELIABLE_CASE, "--backend", "live", "--attempts", "2", "--repeat", "1", server=broken_toxiproxy
     )
     output = final_output(replay)
-    assert replay.returncode == 2, output
+    assert replay.returncode == SKIP, output
     assert len(re.findall("ERROR +[0-9].* did not start on", output)) == 2, output
 
 

@@ -58,5 +58,6 @@ def simulate_clusters(monkeypatch: pytest.MonkeyPatch, result_of: Callable[[int]
     monkeypatch.setattr(CaseRunner, "workers", lambda _: nullcontext(this_process()))
     monkeypatch.setattr("bench.commands.common.cases.fetch_programs", lambda _: None)
     monkeypatch.setattr("bench.search.shrinker.RATE_ATTEMPTS", 1)
+    monkeypatch.setattr("bench.search.shrinker.THIN_FAILURES", 0)
     monkeypatch.setattr("bench.search.shrink.ROUNDS_PER_ATTEMPT", 1)
     monkeypatch.setattr("bench.search.shrink.candidate_steps", lambda *_: [])
