@@ -10,6 +10,8 @@ from faults.phrases import some_of
 
 LABEL_VARIABLE = "BENCH_BUILD"
 LINE_HASH_CHARS = 4
+ABSENT = "absent"
+"""In `Build.sources`, the state of a conftest.py that does not exist."""
 
 
 class _Table(NamedTuple):
@@ -104,7 +106,8 @@ class Build(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     def describe(self) -> str:
         """Return a phrase that lists what a comparison with this build sees."""
         tracked = ["the files that Git tracks"] if self.commit else []
-        return some_of([*tracked, *self.programs, *self.sources, "the bench's own code"], 8)
+        sources = [name for name, state in self.sources.items() if state != ABSENT]
+        return some_of([*tracked, *self.programs, *sources, "the bench's own code"], 8)
 
 
 def _tables(own: Build, old: Build, written: Collection[str]) -> dict[str, _Table]:

@@ -49,13 +49,14 @@ class RunningAttempt:
         self._number = number
         self._names = {item: name for name, item in tests.items()}
         self._last = list(tests.values())[-1]
+        self._running = self._last
         self._config = self._last.config
         self.may_cut_short = reproduction.may_cut_short and not self._config.stash[OPTIONS].diagnose
         """Whether the attempt ends without a recovery phase once its failure is certain."""
         self._reproduction = reproduction
         self._shared = shared
         self.suite_arguments: list[Mapping[str, Any]] = []
-        """The arguments that the suite, and not the test, has given its clusters."""
+        """The arguments that a fixture of the suite, and not the test, has passed to `cluster_factory`."""
         self._is_certain = False
         self._parts: list[Attempt] = []
         """The result of each cluster."""
@@ -86,6 +87,7 @@ class RunningAttempt:
         # Only the session's fixtures, such as a build, outlast an attempt.
         with repeating.other_random_seed(self._config, self._number * SEED_STEP):
             for item, following in zip(tests, [*tests[1:], self._last.session], strict=True):
+                self._running = item
                 with repeating.restored(item):
                     self._config.hook.pytest_runtest_protocol(item=item, nextitem=following)
 
@@ -104,6 +106,8 @@ class RunningAttempt:
 
         Otherwise the user could interrupt the attempt, and the passes before it would still count.
         """
+        if not self._counts(self._running):
+            return False
         recurrence = self._reproduction.recurs_in(self.failed.comparable(results))
         if recurrence and not self._is_certain:
             self._is_certain = True
@@ -124,7 +128,7 @@ class RunningAttempt:
         self._parts.append(msgspec.structs.replace(self._part(results, run.stored.manifest, build), missed=missed))
 
     def _part(self, results: tuple[CheckResult, ...], manifest: Manifest, build: Build) -> Attempt:
-        of_suite = conditions.of_suite(self.suite_arguments) | conditions.of_system(manifest, self.failed)
+        of_suite = conditions.of_suite(self._last, self.suite_arguments) | conditions.of_system(manifest, self.failed)
         return Attempt(
             number=self._number,
             results=results,

@@ -18,6 +18,8 @@ from bench.runs.outcomes import HANG
 
 ARGUMENTS = ("profile", "settings", "timeout_scale", "workload")
 """The arguments of the marker and of `cluster_factory` that are conditions if the suite sets them."""
+OWN_MARKERS = pytest.StashKey[list[pytest.Mark]]()
+"""The `cluster` markers that a test had when it was collected."""
 
 
 def of_options(config: pytest.Config, failed: FailedTest) -> Conditions:
@@ -38,9 +40,12 @@ def of_options(config: pytest.Config, failed: FailedTest) -> Conditions:
     return {name: str(value) for name, value in conditions.items() if value}
 
 
-def of_suite(arguments: Iterable[Mapping[str, Any]]) -> Conditions:
-    """Return the conditions among the arguments that a conftest.py has added as markers, or passed to a fixture."""
-    return {f"conftest.py's {name}": repr(given[name]) for given in arguments for name in ARGUMENTS if name in given}
+def of_suite(item: pytest.Item, fixture_arguments: Iterable[Mapping[str, Any]]) -> Conditions:
+    """Return the conditions from the markers that hooks and fixtures have added, and from the suite's fixtures."""
+    own = item.stash.get(OWN_MARKERS, [])
+    added = [marker.kwargs for marker in item.iter_markers("cluster") if not any(marker is each for each in own)]
+    arguments = (*reversed(added), *fixture_arguments)
+    return {f"the suite's {name}": repr(given[name]) for given in arguments for name in ARGUMENTS if name in given}
 
 
 def of_system(manifest: Manifest, failed: FailedTest) -> Conditions:

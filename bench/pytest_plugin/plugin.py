@@ -170,11 +170,15 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 def pytest_collection_finish(session: pytest.Session) -> None:
     """Import the bench after the project's own modules, and before a fixture can replace `datetime`."""
-    is_used = any("_raft_bench" in getattr(item, "fixturenames", ()) for item in session.items)
-    if is_used or _has_options(session.config):
+    tests = [item for item in session.items if "_raft_bench" in getattr(item, "fixturenames", ())]
+    if tests or _has_options(session.config):
+        from bench.pytest_plugin.parameters import digest_of_parameters
+
         _load(session.config)
         import_module("bench.pytest_plugin.runs")
         import_module("bench.pytest_plugin.secret_output")
+        for item in tests:
+            digest_of_parameters(item)  # Before any test can change the values.
 
 
 def _has_options(config: pytest.Config) -> bool:
@@ -280,8 +284,11 @@ def _start(
 
     arguments = _cluster_arguments(request, system, seed, *nodes, **overrides)
     attempt = request.config.stash.get(ATTEMPT, None)
-    if attempt and inspect.stack(0)[1].filename.endswith("conftest.py"):  # A fixture has called `cluster_factory`.
-        attempt.suite_arguments.append(overrides)
+    if attempt:
+        caller = Path(inspect.stack(0)[1].filename)
+        is_shared_fixture = IS_RUNNING not in request.node.stash and caller.name != request.node.path.name
+        if is_shared_fixture or caller.name == "conftest.py":
+            attempt.suite_arguments.append(overrides)
     run_class = SharedClusterRun if isinstance(request.node, pytest.Module) else ClusterRun
     with as_test_outcome(), request.config.stash[DURATIONS].timing(Part.START):
         run = exits.enter_context(run_class(request.node, **arguments).started())

@@ -1,12 +1,15 @@
 """What pytest lacks to run one test many times. It has no public way for any of this."""
 
 import contextlib
+import copy
 from collections.abc import Iterator
 from functools import partial
 from typing import Any
 
 import pytest
 from _pytest.runner import runtestprotocol
+
+from bench.pytest_plugin.parameters import is_plain, parameters_of
 
 
 def run_unreported(item: pytest.Item, following: pytest.Item | None) -> list[pytest.TestReport]:
@@ -20,7 +23,11 @@ def run_unreported(item: pytest.Item, following: pytest.Item | None) -> list[pyt
 def restored(item: pytest.Item) -> Iterator[None]:
     """After the block, undo what running the test has left in its item, which pytest expects to run only once."""
     properties = item.user_properties.copy()
+    parameters = parameters_of(item)
+    originals = {name: (repr(value), copy.deepcopy(value)) for name, value in parameters.items() if is_plain(value)}
     yield
+    # Only those that the test has changed, because pytest may set a fixture up again for another object.
+    parameters.update({name: value for name, (text, value) in originals.items() if text != repr(parameters[name])})
     item.user_properties = properties
     state = vars(item)
     state["_report_sections"] = []

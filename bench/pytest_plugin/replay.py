@@ -7,7 +7,7 @@ and each applies the same rule to them. The worker that then gets the test repor
 import sys
 import tempfile
 import textwrap
-from collections.abc import Callable, Generator, Mapping, Sequence
+from collections.abc import Callable, Generator, Sequence
 from pathlib import Path
 from typing import Any, Literal
 
@@ -77,7 +77,6 @@ class Replay:
         self._config = config
         self._tests: dict[str, pytest.Item] = {}
         """The tests of one attempt, by their names in the failed run. The last is the one that has failed."""
-        self._added_markers: list[Mapping[str, Any]] = []
         self._final: list[pytest.TestReport] = []
         self.answer: tuple[int, list[str]] | None = None
         """The exit status, and the lines that explain it."""
@@ -111,13 +110,17 @@ class Replay:
             return True
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
+    def pytest_itemcollected(self, item: pytest.Item) -> Generator[None, None, None]:
+        item.stash[conditions.OWN_MARKERS] = list(item.iter_markers("cluster"))
+        return (yield)
+
+    @pytest.hookimpl(wrapper=True, tryfirst=True)
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> Generator[None, None, None]:
         """Keep only the failed test, even if a project's default ``-m`` or ``-k`` leaves it out."""
         failed = self._failed
         files = {item.path for item in items if is_same_file(failed.command.file, item.path)}
         files = files & {self._config.invocation_params.dir / failed.command.file} or files
         by_name = {name_in_file(item): item for item in items if files == {item.path}}
-        own_markers = {id(marker) for item in by_name.values() for marker in item.iter_markers("cluster")}
         yield
         names = [*failed.earlier, failed.name]
         if not failed.name:
@@ -126,8 +129,6 @@ class Replay:
         items[:] = filter(None, list(tests.values())[-1:])
         if items:
             self._tests = {name: item for name, item in tests.items() if item}
-            markers = items[0].iter_markers("cluster")
-            self._added_markers = [marker.kwargs for marker in markers if id(marker) not in own_markers]
 
     # Running the attempts
 
@@ -147,11 +148,10 @@ class Replay:
         shared = SharedAttempts(self._folder, reproduction, Path(failed.folder))
         for number in shared.claim_all():
             attempt = RunningAttempt(number, failed, self._tests, project, reproduction, shared)
-            attempt.suite_arguments += self._added_markers
             self._print_progress(attempt.run(), reproduction)
         teardown = repeating.tear_down_session(item)
         error = f"the teardown of a session's fixture failed: {repeating.message_of(teardown)}"
-        shared.conclude(error if teardown.failed else "")
+        shared.conclude(error if teardown.failed else "", project.take_written())
         setup, call = self._final_reports(item, reproduction, shared)
         call.duration = time.monotonic() - began_s
         teardown.user_properties = call.user_properties  # JUnit XML takes them from this report.

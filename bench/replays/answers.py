@@ -34,7 +34,7 @@ def _headlines(reproduction: Reproduction) -> list[str]:
     measured = f"'{violation.signature}' {_summary(reproduction)}; before, {before}"
     original = reproduction.original
     if outcome is ReplayOutcome.FAILED:
-        failed, *_ = [*reproduction.failed, *(original.failed if original else ())]
+        failed, *_ = reproduction.failed or (original.failed if original else [])
         other, *_ = failed.violations
         decision = f"an attempt had another violation, {other.verdict} '{signature(other)}'"
     elif original and original.recurrences:

@@ -12,7 +12,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from functools import cache
 from pathlib import Path
 
-from bench.core.build import LABEL_VARIABLE, LINE_HASH_CHARS, Build
+from msgspec.structs import replace
+
+from bench.core.build import ABSENT, LABEL_VARIABLE, LINE_HASH_CHARS, Build
 from bench.core.evidence import Evidence
 from bench.core.secrets import SECRET_WORD
 from bench.core.timeline import ApplicationStarted
@@ -35,7 +37,10 @@ def build_of_test(project: Project, manifest: Manifest, evidence: Evidence) -> B
     inside = (file for file in module_files() if file.startswith(f"{folder}{os.sep}") and is_project_file(file))
     modules = {os.path.relpath(file, folder): [Path(file)] for file in inside}
     build = _build_of(project, manifest.system, manifest.version, modules | _by_name(_application_files(evidence)))
-    return build.with_seeded_bug(manifest.plan.seeded_bug)
+    # Only files in both builds are compared, and a new conftest.py takes effect although no other file has changed.
+    conftests = {str(parent / "conftest.py") for name in modules for parent in Path(name).parents}
+    absent = {name: ABSENT for name in sorted(conftests) if not os.path.lexists(f"{folder}{os.sep}{name}")}
+    return replace(build, sources=absent | build.sources).with_seeded_bug(manifest.plan.seeded_bug)
 
 
 def project_of(system: SystemSpec, failed: Build | None = None) -> Project:

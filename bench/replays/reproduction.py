@@ -237,11 +237,16 @@ class Reproduction:
         if (early := self._checked.get(attempt.number)) and early.recurrence and not self.recurs_in(attempt.results):
             attempt = replace(attempt, results=(*attempt.results, early.recurrence))
         self._checked[attempt.number] = self._check(attempt)
-        if (attempt.build and not self.build) or not self.written.issuperset(attempt.written):
-            if attempt.build and not self.build:
-                self.build = attempt.build
-                self.conditions = attempt.conditions
-            self.written.update(attempt.written)
+        if attempt.build and not self.build:
+            self.build = attempt.build
+            self.conditions = attempt.conditions
+            self._choose_rate()
+        self.add_written(attempt.written)
+
+    def add_written(self, names: Collection[str]) -> None:
+        """Note that the attempts, or a fixture that they share, have written these tracked files."""
+        if not self.written.issuperset(names):
+            self.written.update(names)
             self._choose_rate()
 
     def add_interruption(self, seconds: float) -> None:
@@ -251,7 +256,7 @@ class Reproduction:
         """
         durations = [each.attempt.seconds for each in self.attempts]
         durations += [progress.longest_s for progress in self.failure.unfinished]
-        self._may_have_hung = not self.is_simulated and seconds > HANG_FACTOR * max(durations, default=math.inf)
+        self._may_have_hung |= not self.is_simulated and seconds > HANG_FACTOR * max(durations, default=math.inf)
 
     def recurs_in(self, results: Sequence[CheckResult]) -> CheckResult | None:
         return find_in(results, self.violation)

@@ -17,12 +17,19 @@ from bench.runs.checking import OUTCOME
 from faults.errors import UserError
 
 
-class _Event(msgspec.Struct):
+class _Event(msgspec.Struct, tag=True):
     """The start of an attempt, or its result."""
 
     number: int
     attempt: Attempt | None = None
     has_ended: bool = False
+
+
+class _Note(msgspec.Struct, tag=True):
+    """What a process has noticed outside the result of an attempt."""
+
+    written: tuple[str, ...] = ()
+    interrupted_after_s: float | None = None
 
 
 class SharedAttempts:
@@ -37,7 +44,7 @@ class SharedAttempts:
         self._reproduction = reproduction
         self._failed_run = failed_run
         self._stored = reproduction.failure
-        self._decoder = msgspec.json.Decoder(_Event)
+        self._decoder = msgspec.json.Decoder(_Event | _Note)
         self._read_bytes = 0
         self._running = set[int]()
         self.storage_error = ""
@@ -61,6 +68,11 @@ class SharedAttempts:
             events = self._decoder.decode_lines(log.read())
             self._read_bytes = log.tell()
         for event in events:
+            if isinstance(event, _Note):
+                self._reproduction.add_written(event.written)
+                if event.interrupted_after_s is not None:
+                    self._reproduction.add_interruption(event.interrupted_after_s)
+                continue
             if event.attempt:
                 self._reproduction.add(event.attempt)
             if event.has_ended:
@@ -68,7 +80,7 @@ class SharedAttempts:
             else:
                 self._running.add(event.number)
 
-    def _append(self, event: _Event) -> None:
+    def _append(self, event: _Event | _Note) -> None:
         with (self._folder / "log").open("ab") as log:
             log.write(msgspec.json.encode(event) + b"\n")
         self._read()
@@ -106,12 +118,16 @@ class SharedAttempts:
     def interrupt(self, seconds: float) -> None:
         """Note that the user has ended this process's attempt after so many seconds."""
         with self._updated():
-            self._reproduction.add_interruption(seconds)
+            self._append(_Note(interrupted_after_s=seconds))
             self._store(is_answered=False)
 
-    def conclude(self, error: str = "") -> None:
-        """Store the result of the whole replay. An `error` after the last attempt counts as a further attempt."""
+    def conclude(self, error: str = "", written: tuple[str, ...] = ()) -> None:
+        """Store the result of the whole replay.
+
+        An `error` after the last attempt counts as a further attempt. `written` are the tracked files written since.
+        """
         with self._updated():
+            self._append(_Note(written))
             if error:
                 self._append(_error_event(self._reproduction.next_number(), error))
             self._store(is_answered=True)

@@ -55,6 +55,19 @@ def test_a_rate_that_an_edit_has_provoked_confirms_no_fix_once_that_is_undone(
     assert "measured with a change of app.py that is now undone" in answer
 
 
+def test_a_rate_that_a_new_conftest_has_provoked_confirms_no_fix_once_that_is_deleted(project: Project) -> None:
+    app = "LIMIT = 10**12\ndef is_right(cluster): return 0 < cluster.plan.seed < LIMIT\n"
+    project.write(app=app)
+    project.fail()
+    project.write(conftest="import app\napp.LIMIT = 1")
+    project.replay()
+    Path("conftest.py").unlink()
+    project.write(app=app.replace("0 < ", ""))
+    status, answer = project.replay()
+    assert status == SKIP
+    assert "measured with a change of conftest.py that is now undone" in answer
+
+
 def test_a_later_build_with_the_bug_can_be_measured_and_is_named(project: Project) -> None:
     project.write(app=ALWAYS)
     project.fail()
@@ -82,6 +95,17 @@ def test_a_later_build_with_the_bug_can_be_measured_and_is_named(project: Projec
             "conftest.py",
             "import pytest\n@pytest.fixture\ndef cluster(cluster_factory): return cluster_factory(timeout_scale=9)",
         ),
+        pytest.param(
+            "conftest.py",
+            "import pytest\ndef pytest_itemcollected(item): item.add_marker(pytest.mark.cluster(timeout_scale=9))",
+            id="marker of another hook",
+        ),
+        pytest.param(
+            "conftest.py",
+            "import pytest\n@pytest.fixture(autouse=True)\n"
+            "def slow(request): request.applymarker(pytest.mark.cluster(timeout_scale=9))",
+            id="marker of a fixture",
+        ),
     ],
 )
 def test_a_rate_holds_only_for_the_settings_of_the_suite(project: Project, name: str, text: str) -> None:
@@ -91,6 +115,21 @@ def test_a_rate_holds_only_for_the_settings_of_the_suite(project: Project, name:
     status, answer = project.replay()
     assert status == SKIP
     assert "never measured with " in answer
+
+
+@pytest.mark.parametrize(("module", "status"), [("fixtures", SKIP), ("test_it", 0)])
+def test_only_a_fixture_in_the_file_of_the_test_can_fix_it_by_a_setting(
+    project: Project, module: str, status: int
+) -> None:
+    def sources(scale: int) -> dict[str, str]:
+        test = "from fixtures import *\ndef test_it(db): assert db.plan.settings.timeout_scale > 1\n"
+        files = {"fixtures": "import pytest\n", "test_it": test}
+        files[module] += f"@pytest.fixture\ndef db(cluster_factory): return cluster_factory(1, timeout_scale={scale})"
+        return files
+
+    measured(project, **sources(1))
+    project.write(**sources(2))
+    assert project.replay()[0] == status
 
 
 def test_a_setting_inside_the_test_can_be_its_fix(project: Project) -> None:
@@ -113,6 +152,67 @@ def test_a_parametrized_test_is_selected_by_its_values(project: Project, cases: 
     measured(project, test_it=test.format("['a'], ['b']"))
     project.write(test_it=test.format(cases))
     assert project.replay()[0] == status
+
+
+POPPING = """
+import app, pathlib, pytest, unittest.mock, uuid
+@pytest.mark.cluster(nodes=1)
+@pytest.mark.parametrize("value", [{}])
+def test_it(cluster, value):
+    if isinstance(value, list):
+        value.pop()
+    assert app.is_right(cluster)
+"""
+
+
+@pytest.mark.parametrize("value", ["['a']", "unittest.mock.Mock(name=str(uuid.uuid4()))"], ids=["changed", "no data"])
+def test_a_case_is_found_although_its_value_does_not_stay_the_same(project: Project, value: str) -> None:
+    measured(project, test_it=POPPING.format(value))
+    assert stored_rate(project) == (5, 5)
+
+
+def test_a_case_with_a_path_is_found_in_another_clone(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
+    project.write(app=ALWAYS, test_it=POPPING.format("pathlib.Path(__file__).with_name('a.json')"))
+    project.fail()
+    run = project.first_run
+    clone = project.pytester.mkdir("clone")
+    (clone / "pytest.ini").touch()
+    Path("test_it.py").rename(clone / "test_it.py")
+    Path("app.py").rename(clone / "app.py")
+    monkeypatch.chdir(clone)
+    assert project.replay(f"--cluster-replay={run}")[0] == 1
+
+
+def test_an_earlier_failure_of_a_shared_cluster_at_the_same_place_is_no_recurrence(project: Project) -> None:
+    test = """
+import app, pytest; pytestmark = pytest.mark.cluster(nodes=1)
+@pytest.mark.parametrize("key", ["a", "b"])
+def test_it(shared_cluster, key): assert key in app.RIGHT
+"""
+    project.write(app="RIGHT = ()", test_it=test)
+    project.fail()
+    second = f"--cluster-replay={project.first_run}::test_it[b]"
+    assert project.replay(second)[0] == 1
+    project.write(app="RIGHT = ('b',)")
+    assert project.replay(second)[0] == 0
+
+
+def test_a_tracked_file_that_the_teardown_of_the_session_writes_is_no_change(
+    project: Project, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    conftest = """
+import pathlib, pytest, uuid
+@pytest.fixture(scope="session", autouse=True)
+def results():
+    yield
+    pathlib.Path("results.txt").write_text(str(uuid.uuid4()))
+"""
+    Path("results.txt").write_text("first")
+    for arguments in ["init"], ["add", "results.txt"], ["commit", "-m", "first"]:
+        git(Path.cwd(), *arguments)
+    measured(project, app="import os\ndef is_right(cluster): return 'LUCK' in os.environ", conftest=conftest)
+    monkeypatch.setenv("LUCK", "1")
+    assert "this very build has failed before" in project.replay()[1]
 
 
 def test_a_named_case_may_get_another_value_as_its_fix(project: Project) -> None:
