@@ -23,6 +23,7 @@ from bench.replays.violations import find_in
 from bench.runs import store
 from bench.runs.private_files import write_atomically
 from bench.runs.result import Run
+from bench.runs.round_files import known_rounds
 from bench.runs.runner import OnFailure, run_case
 from bench.runs.specs import Announce
 from bench.search.capacity import ClusterCount, most_clusters
@@ -69,7 +70,11 @@ class CaseRunner:
     """The build on which the cases run, without a seeded bug."""
 
     def on_build(self, project: Project, system: SystemSpec) -> "CaseRunner":
-        """Return a runner that records in each failed case the present build of this system."""
+        """Return a runner that records in each failed case the present build of this system.
+
+        Raises UserError for a file of rounds that cannot be loaded, before it reads that to the end.
+        """
+        known_rounds(self.round_file)
         return replace(self, build=build_of_cases(project, system, self.round_file))
 
     def build_of(self, case: Case) -> Build | None:

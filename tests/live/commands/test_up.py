@@ -25,6 +25,7 @@ from faults.errors import UserError
 from tests import forked
 from tests.docs import ROOT
 from tests.live.terminal import Terminal, final_output, wait_for_output
+from tests.unit.bench.commands.refusals import status_of_error
 
 FIRST_WRITE = Put("bench-first", "write")
 
@@ -305,7 +306,7 @@ def test_bad_input_exits_with_2_and_one_line(terminal: Terminal, arguments: list
 def test_invalid_variable_is_reported_before_start(terminal: Terminal, command: str, variable: str, value: str) -> None:
     terminal.environment[variable] = value
     result = terminal.run(*command.split())
-    assert result.returncode == 2, result.stderr
+    assert result.returncode == status_of_error(command.split()[0]), result.stderr
     assert len(result.stderr.splitlines()) == 1
     assert variable in result.stderr
     assert not list(terminal.folder.glob("runs/*"))

@@ -31,6 +31,7 @@ from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from tests.docs import ROOT
 from tests.forked import run_pytest
+from tests.unit.bench.commands.refusals import status_of_error
 from tests.unit.bench.searches import FAILING_SEARCH, SHORT_SEARCH, simulate_clusters
 
 CASE = Case.from_json(BUGS["startup_read"].case_file.read_bytes())
@@ -103,7 +104,7 @@ def forge(run: Path, plan: dict[str, object] | None = None, **fields: object) ->
 def test_a_case_cannot_name_a_path_a_command_or_an_option(command: str, system: str) -> None:
     result = bench(command, write_case(system))
     (line,) = result.output.splitlines()
-    assert result.exit_code == 2
+    assert result.exit_code == status_of_error(command)
     assert "pass it with --system" in line
 
 
@@ -123,7 +124,7 @@ def test_a_case_or_a_run_cannot_start_an_application(command: str, options: list
     for source in ("sent.case.json", run):
         result = bench(command, source, *options)
         (line,) = result.output.splitlines()
-        assert result.exit_code == 2
+        assert result.exit_code == status_of_error(command)
         assert "--as-test" in line
     assert 'cluster.spawn("alice", ["./program"])' in bench("show", run, "--as-test").output
 

@@ -13,6 +13,7 @@ from bench.core.case import Case, PlannedRound, Rounds
 from bench.replays import case_file
 from bench.systems.config.reading import read
 from faults.errors import UserError
+from tests.unit.bench.commands.refusals import status_of_error
 from tools.fuzz_node.cases import case_of
 
 HISTORY = """{:process 0 :type :invoke :f :write :value "ü"}
@@ -70,6 +71,6 @@ def test_path_that_is_not_utf8_is_refused_in_one_line(
     monkeypatch.chdir(tmp_path / folder.format(name))
     result = CliRunner().invoke(cli, command.format(name), env={"BENCH_RUNS": "runs"})
     (line,) = result.stderr.splitlines()
-    assert result.exit_code == 2
+    assert result.exit_code == status_of_error(command.split()[0])
     assert "pr\\xfcfung" in line
     assert "is not UTF-8; rename" in line

@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner
 
 from bench.commands.main import cli
-from tests.unit.bench.commands.refusals import error_of
+from tests.unit.bench.commands.refusals import error_of, status_of_error
 
 ROOT = Path(__file__).parents[4]
 
@@ -89,5 +89,5 @@ def test_meaningless_options_are_refused(command: str) -> None:
 )
 def test_an_option_that_would_have_no_effect_is_refused(command: str) -> None:
     result = CliRunner().invoke(cli, command.split())
-    assert result.exit_code == 2
+    assert result.exit_code == status_of_error(command.split()[0])
     assert command.split()[-1].partition("=")[0] in result.stderr

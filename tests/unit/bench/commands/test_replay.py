@@ -14,6 +14,7 @@ from bench.core.schedule import Clients, Schedule
 from bench.core.verdict import Visibility
 from bench.runs import store
 from faults.kinds import Kill
+from tests.unit.bench.commands.refusals import status_of_error
 
 NODES = ("n1", "n2", "n3")
 CASE = Case(
@@ -83,7 +84,7 @@ def test_repeat_runs_the_schedule_again(tmp_path: Path) -> None:
 )
 def test_bad_input_is_refused_in_one_line(arguments: str, message: str, tmp_path: Path) -> None:
     result = bench(*arguments.replace("CASE", str(write_case(CORRECT, tmp_path))).split())
-    assert result.exit_code == 2
+    assert result.exit_code == status_of_error(arguments.split()[0])
     assert len(result.output.splitlines()) == 1
     assert message in result.output
 
