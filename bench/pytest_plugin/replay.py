@@ -213,8 +213,11 @@ class Replay:
 
     @pytest.hookimpl(trylast=True)
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
-        is_interrupted = session.exitstatus == pytest.ExitCode.INTERRUPTED
-        if not (self.answer or session.testscollected or session.testsfailed or is_interrupted):
+        if self.answer or session.testsfailed:
+            return
+        if session.exitstatus == pytest.ExitCode.INTERRUPTED:
+            self.answer = (SKIP, ["interrupted; to go on after the attempts that have finished, repeat this command"])
+        elif not session.testscollected:
             failed = self._failed
             test = printable(f"{failed.command.file}::{failed.name}".removesuffix("::"))
             such = "test with these parameters" if failed.name in failed.record.parameters else "such test"

@@ -345,7 +345,8 @@ def test_an_interrupted_replay_goes_on_where_it_stopped(
         project.write(app=LOGGING.format(is_fixed=True))
     Path("seeds").unlink()
     monkeypatch.setenv("INTERRUPT_AT", "3")
-    assert project.replay()[0] == SKIP
+    status, answer = project.replay()
+    assert (status, answer.split(";")[0]) == (SKIP, "interrupted")
     monkeypatch.delenv("INTERRUPT_AT")
     status, answer = project.replay()
     assert status == (0 if is_fixed else 1)
