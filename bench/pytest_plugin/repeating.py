@@ -1,4 +1,4 @@
-"""What pytest lacks to run one test many times. It has no public way for any of this."""
+"""Repeated runs of one test item, for which pytest has no public API."""
 
 import contextlib
 import copy

@@ -106,7 +106,7 @@ def write_record(folder: Path, record: PytestRecord) -> None:
 
 
 def store_failure(folder: Path, failure: Failure) -> None:
-    """Store what a replay has found out about one of the tests of the run in `folder`. Raises OSError and UserError."""
+    """Store the results of the replays of one test of the run in `folder`. Raises OSError and UserError."""
     record = read_record(folder)
     measurements = (*(each for each in record.measurements if each.test != failure.test), *failure.measurements)
     unfinished = (*(each for each in record.unfinished if each.test != failure.test), *failure.unfinished)

@@ -1,4 +1,4 @@
-"""The places of a test's own failures, by which a replay tells them apart.
+"""The places that distinguish a test's own failures in a replay.
 
 Each violation of a check has its own failure signature. All failures of the test itself would share one signature, so a
 replay derives theirs from the `Place` of the exception.

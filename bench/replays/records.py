@@ -1,4 +1,4 @@
-"""The plain values from which a replay's answer is decided: its attempts, and what is known of the failure."""
+"""The plain values from which a replay's answer is decided: its attempts, and the stored failure."""
 
 import msgspec
 
@@ -61,7 +61,7 @@ class Progress(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Failure(msgspec.Struct, frozen=True, kw_only=True):
-    """A stored failure, with all that earlier replays have found out about it."""
+    """A stored failure, with the results of its earlier replays."""
 
     violation: StoredViolation
     test: str = ""

@@ -58,7 +58,7 @@ class Purpose(Enum):
     MEASUREMENT_OR_PROOF = auto()
     """Measure the rate if none holds for the build and the conditions, or else confirm a fix."""
     INSPECTION = auto()
-    """As before, but end at the first failure, and store no attempt, because the user may interfere."""
+    """End at the first failure, and store no attempt, because the user may interfere in a debugger."""
     ORIGINAL = auto()
     """Let the case from before shrinking pass once, because shrinking can swap one bug for another."""
 
@@ -250,7 +250,7 @@ class Reproduction:
             self._choose_rate()
 
     def add_interruption(self, seconds: float) -> None:
-        """Note that the user has ended an attempt after so many seconds, before its result was known.
+        """Note that the user has interrupted an attempt after `seconds`, before its result was known.
 
         If the bug is a hang, the user may end exactly the attempts that have it, and the others would add up to a fix.
         """

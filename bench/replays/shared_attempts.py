@@ -26,7 +26,7 @@ class _Event(msgspec.Struct, tag=True):
 
 
 class _Note(msgspec.Struct, tag=True):
-    """What a process has noticed outside the result of an attempt."""
+    """A written file or an interruption outside the result of an attempt."""
 
     written: tuple[str, ...] = ()
     interrupted_after_s: float | None = None
@@ -116,7 +116,7 @@ class SharedAttempts:
             self._store(is_answered=False)
 
     def interrupt(self, seconds: float) -> None:
-        """Note that the user has ended this process's attempt after so many seconds."""
+        """Note that the user has interrupted this process's attempt after `seconds`."""
         with self._updated():
             self._append(_Note(interrupted_after_s=seconds))
             self._store(is_answered=False)

@@ -42,7 +42,7 @@ QUICK_S = 40.0
 """The default time for further reducing one round or steps. It counts from the end of the attempt without faults."""
 RATE_ATTEMPTS = 6
 THIN_FAILURES = 2
-"""With at most so many failures, a fix would need 50 passes or more. Measuring then goes on, as for a test."""
+"""Measuring goes on until it has more failures than this, because a fix would otherwise need 50 passes or more."""
 CERTAIN_ATTEMPTS = 4
 """Measuring the failure rate stops once this many replays have all failed. More would not shorten the test."""
 RELIABLE = 0.5

@@ -115,7 +115,7 @@ def export(run: StoredRun, folder: Path, *, with_logs: bool = False, with_suspec
                 with_logs=with_logs,
             )
     files |= {Path(name): text.encode() for name, text in texts.items()}
-    mode = copy_mode(run.folder / store.HISTORY, run.folder) & 0o666
+    mode = copy_mode(run.folder, run.folder) & 0o666  # A file of the run may be private for its secret alone.
     own = [File(name, content, mode) for name, content in files.items()]
     write_whole(folder, [*own, *(File(copy.name, copy.content, copy.mode) for copy in kept)])
 

@@ -141,10 +141,18 @@ def test_a_private_file_stays_out_and_is_listed(
 def test_no_copy_has_more_readers_than_its_original(run: Run, tmp_path: Path) -> None:
     (config := tmp_path / "mydb.toml").write_text('command = "mydb"')
     as_live_run_of(run, str(config))
-    for file in config, run.folder / store.HISTORY:
-        file.chmod(0o600)
+    config.chmod(0o600)
+    run.folder.chmod(0o700)
     export(run, tmp_path / "sent")
     assert {file.stat().st_mode & 0o777 for file in (tmp_path / "sent").rglob("*") if file.is_file()} == {0o600}
+
+
+def test_an_export_keeps_the_umask_although_a_secret_has_made_the_history_private(run: Run, tmp_path: Path) -> None:
+    history = run.folder / store.HISTORY
+    usual = history.stat().st_mode
+    history.chmod(0o600)
+    export(run, tmp_path / "sent")
+    assert {file.stat().st_mode for file in (tmp_path / "sent").rglob("*") if file.is_file()} == {usual}
 
 
 def test_a_moved_export_is_a_run_whose_commands_name_its_new_place(

@@ -34,7 +34,7 @@ NOTHING = re.compile(r"(?:(?P<block>[|>][-+\d]*|<<-?\W?\w+\W?|\\)|[\[{(])?[ \t]*
 """The rest of a line whose value begins on the next one."""
 PAIR = re.compile(r"""["']?(?P<key>[\w.-]+)["']?[ \t]*(?:=|:(?!\S)|(?<=["']):)[ \t]*""")
 VALUE_FIELD = re.compile(r"""(?i)(?:</\w+>|[\s"',<>{\]])+(?:value|default|string)["']?\s*[=:>]\s*""")
-"""What separates a name from its value if each has a field, as in ``<name>password</name><value>X</value>``."""
+"""The text between separate fields for a name and its value, as in ``<name>password</name><value>X</value>``."""
 ELEMENT_TEXT = re.compile(r"[^<>]*(?<!/)>\s*(?:<!\[CDATA\[(.*?)\]\]>|([^<]+))", re.DOTALL)
 VALUE_ATTRIBUTE = re.compile(r"""\svalue\s*=\s*["']([^"']*)""")
 VALUE_BEFORE = re.compile(r"""value"\s*:\s*"([^"]*)",\s*"(?:name|key)"\s*:\s*"$""")

@@ -1,4 +1,4 @@
-"""What the bench reads from the project's Git repository."""
+"""The state of the project's Git repository in a build."""
 
 import os
 from pathlib import Path
