@@ -21,8 +21,7 @@ def hide_secrets(item: pytest.Item, report: pytest.TestReport, of_clusters: Iter
         return
     paths = [path for secrets in item.stash[SECRETS] for path in secrets.paths]
     hide = Secrets(given, paths=(str(item.config.rootpath), *paths)).hide_abbreviated
-    # The bench's own section hides what it quotes, and its commands must stay whole.
-    report.sections = [(title, text if SECTION in title.split() else hide(text)) for title, text in report.sections]
+    report.sections = [(title, _hidden_section(title, text, hide)) for title, text in report.sections]
     for position, (name, value) in enumerate(report.user_properties):
         if not str(name).startswith(f"{SECTION}_") and hide(str(value)) != str(value):
             report.user_properties[position] = (name, hide(str(value)))
@@ -38,6 +37,13 @@ def hide_secrets(item: pytest.Item, report: pytest.TestReport, of_clusters: Iter
         if hidden != plain["longrepr"]:
             copy = hooks.pytest_report_from_serializable(config=item.config, data=plain | {"longrepr": hidden})
             report.longrepr = copy.longrepr
+
+
+def _hidden_section(title: str, text: str, hide: Callable[[str], str]) -> str:
+    """Return the text with `hide` applied, except for the paths and commands in the bench's own section."""
+    if SECTION not in title.split():
+        return hide(text)
+    return "\n".join(line if line.startswith(("report: ", "replay: ")) else hide(line) for line in text.split("\n"))
 
 
 def _hidden(value: Any, hide: Callable[[str], str]) -> Any:

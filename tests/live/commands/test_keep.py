@@ -41,7 +41,9 @@ def terminal(tmp_path: Path, toxiproxy: Path) -> Iterator[Terminal]:
 
 def assert_is_stuck(output: str, terminal: Terminal) -> None:
     assert "OUTAGE" in output
-    assert re.search(r"threads? on n\d.*: merge_on_peer \(quorumdb.py:\d+\), in HTTPConnection.request", output), output
+    # The cut can come before a request or before its response.
+    stuck = r"threads? on n\d.*: merge_on_peer \(quorumdb.py:\d+\), in HTTPConnection.(request|getresponse)"
+    assert re.search(stuck, output), output
     assert "cut (blackhole)" in terminal.status()["links"].values()
     assert "merge_on_peer" in terminal.run("stacks").stdout
 

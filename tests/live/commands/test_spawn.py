@@ -223,17 +223,17 @@ def test_postgres(cluster):
 """
 
 
-def test_a_failure_hides_secret_variables_only_in_quotations_and_a_later_export_everywhere(
+def test_a_failure_and_a_later_export_hide_a_secret_variable_but_no_default_password(
     terminal: Terminal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     Path("own_application.py").write_text(SECRET_SCENARIO)
     with monkeypatch.context() as patch:
         patch.setenv("PGPASSWORD", "postgres")
         output = run_pytest(terminal.folder, "own_application.py", "--junitxml=junit.xml").stdout
-    assert "it printed: REDACTED REDACTED" in output
+    assert "it printed: REDACTED postgres" in output
     assert re.search(r"replay: pytest --cluster-replay=\S*/test_postgres/\S+ own_application.py", output)
-    quoted = [line for line in (output + Path("junit.xml").read_text()).splitlines() if "hunter2" in line]
-    assert all("put copied" in line for line in quoted)  # That is the test's own request.
+    assert "put copied" in output
+    assert "hunter2" not in output + Path("junit.xml").read_text()
 
     bench(terminal, "show last --export bug --with-logs")
     assert "copied" in all_text(Path("bug"))

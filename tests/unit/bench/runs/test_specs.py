@@ -80,6 +80,8 @@ def test_impossible_requirements_are_refused(wrong: dict[str, Any], message: str
         Requirements(**{"name": "test", "nodes": 3, **wrong})
 
 
-def test_a_system_that_cannot_run_alone_refuses_one_node_at_once() -> None:
-    with pytest.raises(UserError, match="nats cannot run alone: it needs 2 nodes"):
-        spec_of(Requirements(name="alone", nodes=1), RunKind.TEST, system=SystemSpec.parse("nats"))
+def test_a_system_that_cannot_run_alone_refuses_one_node_at_once(tmp_path: Path) -> None:
+    config = tmp_path / "pair.toml"
+    config.write_text('command = "sleep {peer} {peers}"\nnodes = 2')
+    with pytest.raises(UserError, match="cannot run alone: it needs 2 nodes"):
+        spec_of(Requirements(name="alone", nodes=1), RunKind.TEST, system=SystemSpec.parse(str(config)))

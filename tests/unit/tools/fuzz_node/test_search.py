@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 from click import testing
 
+from bench import SKIP
 from bench.backends.simulated import http_server
 from bench.backends.simulated.process import SimulatedProcess
 from bench.backends.simulated.simulator import Simulator
@@ -267,7 +268,7 @@ def test_a_failure_counts_even_if_its_stored_run_passes(monkeypatch: pytest.Monk
 def test_the_bench_refers_a_case_that_needs_invariants_to_the_fuzzer(source: str, tmp_path: Path) -> None:
     fuzz(["match_regress"])
     refused = bench(tmp_path, f"replay {source}")
-    assert refused.exit_code == 2
+    assert refused.exit_code == SKIP
     (arguments,) = re.findall(r"python -m tools.fuzz_node (.+)", refused.stderr)
     replayed = fuzz(shlex.split(arguments))
     assert replayed.exit_code == 1
