@@ -232,7 +232,6 @@ def test_a_failure_and_a_later_export_hide_a_secret_variable_but_no_default_pass
         output = run_pytest(terminal.folder, "own_application.py", "--junitxml=junit.xml").stdout
     assert "it printed: REDACTED postgres" in output
     assert re.search(r"replay: pytest --cluster-replay=\S*/test_postgres/\S+ own_application.py", output)
-    assert "put copied" in output
     assert "hunter2" not in output + Path("junit.xml").read_text()
 
     bench(terminal, "show last --export bug --with-logs")

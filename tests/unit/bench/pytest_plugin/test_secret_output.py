@@ -9,6 +9,10 @@ TESTS = """
 import os
 LINES = [f"cannot log in with {os.environ['DB_PASSWORD']}"]
 
+def test_request(cluster):
+    cluster.put("copied", LINES[0])
+    assert False
+
 def test_assertion(cluster):
     assert "ready" in LINES
 
@@ -57,6 +61,7 @@ def output_with(password: str, pytester: pytest.Pytester, monkeypatch: pytest.Mo
 
 def test_no_part_of_a_secret_is_shown(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> None:
     output = output_with(SECRET, pytester, monkeypatch)
+    assert "put copied" in output
     assert "assert 'ready' in ['cannot log in with REDACTED']" in output
     assert [line[:200] for line in output.splitlines() if SECRET[:5] in line or SECRET[-6:] in line] == []
 
