@@ -123,7 +123,7 @@ def developers(count: int, folder: Path) -> Iterator[Developer]:
         yield Developer(RATES[seed % len(RATES)], seed, folder / str(seed))
 
 
-@pytest.mark.parametrize("scale", [1, pytest.param(LONG, marks=pytest.mark.long)])
+@pytest.mark.parametrize("scale", [1, pytest.param(LONG, marks=[pytest.mark.long, pytest.mark.timeout(900)])])
 @pytest.mark.parametrize("way", WAYS)
 def test_at_most_one_replay_in_a_hundred_calls_a_useless_change_a_fix(
     way: str, scale: int, tmp_path: Path, record_property: Callable[[str, object], None]
