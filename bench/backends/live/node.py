@@ -2,6 +2,7 @@
 
 import math
 import signal
+import threading
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
@@ -61,6 +62,9 @@ class LiveNode(LiveProgram):
         self._is_port_taken = False
         self._killed: RunningNode | None = None
         """The incarnation that `begin_kill` has found alive, until it is reaped."""
+        self.has_stopped = threading.Event()
+        """Clear during a graceful stop without `faults.lock`. Only the thread of that stop then records the exit."""
+        self.has_stopped.set()
         self._footprint: Footprint | None = None
         self._old_footprint: Footprint | None = None
         """The previous version's footprint, kept until the node is ready with the new version."""
@@ -79,9 +83,13 @@ class LiveNode(LiveProgram):
         written = self.plan.folder / "node.log"
         return written if written.exists() else self.plan.folder / "stdout.log"
 
+    @property
+    def has_exited_by_itself(self) -> bool:
+        return self.has_exited and self.has_stopped.is_set()
+
     def maintain(self) -> None:
         """Store the time of an exit, and apply an active clock jump to new processes. Call this periodically."""
-        is_new_exit = self.has_exited and self._exited_s is None
+        is_new_exit = self.has_exited_by_itself and self._exited_s is None
         if is_new_exit and self._faults.lock.acquire(blocking=False):
             try:
                 if self.incarnation and self.has_exited:  # It may just have been restarted.
@@ -96,7 +104,7 @@ class LiveNode(LiveProgram):
         A pause or resume counts only once two consecutive calls see it, because signal delivery takes time.
         """
         incarnation = self.incarnation
-        if incarnation is None:
+        if incarnation is None or not self.has_stopped.is_set():
             return None
         if self.has_exited:
             exited_s = self._note_own_exit(incarnation)
@@ -225,7 +233,7 @@ class LiveNode(LiveProgram):
                 self._is_port_taken = True
 
     def stop_gracefully(self) -> None:
-        """Shut down the node and record the stop. Some thread must hold `faults.lock` meanwhile."""
+        """Shut down the node and record the stop. Meanwhile, hold `faults.lock` or clear `has_stopped`."""
         incarnation = self.incarnation
         assert incarnation is not None
         since_s = self._timeline.clock()
@@ -241,10 +249,11 @@ class LiveNode(LiveProgram):
         forced = incarnation.process.stop(grace_s, lambda: self._system.stop(self.plan), before_kill)
         incarnation.drain_log()
         self.incarnation = None
-        if was_held:  # The user has stopped the bench, so the node had no chance to exit.
+        code = incarnation.process.exit_code
+        was_killed = incarnation is self._killed and code == -signal.SIGKILL
+        if was_killed or was_held:  # If the user has stopped the bench, the node had no chance to exit.
             self._timeline.record(Killed(self._timeline.clock(), self.name))
             return
-        code = incarnation.process.exit_code
         printed = last_lines(self.hide(incarnation.printed()))
         exited_s = self._note_exit()
         self._timeline.record(ShutDown(exited_s, self.name, code, printed, self._is_first_start, forced, since_s))
@@ -268,6 +277,9 @@ class LiveNode(LiveProgram):
         if incarnation is None:
             return None
         self.begin_kill()
+        self.has_stopped.wait()
+        if self.incarnation is None:
+            return None
         incarnation.process.kill()
         incarnation.drain_log()
         self.incarnation = None

@@ -167,7 +167,17 @@ class LiveProcesses(Processes):
                     self._applications[name].reap()
                 else:
                     self[name].observe_version()
+            if not self.triggers.may_fire or not self._nodes.keys() >= {*nodes}:
+                self._run_stop(stop_all)
+                return
+            for name in nodes:
+                self[name].has_stopped.clear()
+        # A trigger's fault needs the lock, and must begin while the node stops.
+        try:
             self._run_stop(stop_all)
+        finally:
+            for name in nodes:
+                self[name].has_stopped.set()
 
     def _kill_or_reap(self, name: str) -> Exited | None:
         program = self.program(name)
@@ -363,7 +373,7 @@ class LiveProcesses(Processes):
 
     def _exited(self) -> list[str]:
         """Return the nodes whose exit is not recorded yet, except those that restart when a fault ends."""
-        exited = (node for node in self._nodes.values() if node.has_exited)
+        exited = (node for node in self._nodes.values() if node.has_exited_by_itself)
         return [node.name for node in exited if node.faults.may_start and not node.faults.may_stop_node]
 
     def reap(self) -> list[str]:
@@ -400,7 +410,7 @@ class LiveProcesses(Processes):
             for name in [name for name, node in self._nodes.items() if node.has_exited]:
                 self._adopt_signal(name)
             signals, self._unannounced = self._unannounced, []
-            exited = {name: node.incarnation for name, node in self._nodes.items() if node.has_exited}
+            exited = {name: node.incarnation for name, node in self._nodes.items() if node.has_exited_by_itself}
         finally:
             self.faults.lock.release()
         yield from (f"{signalled.node} {signalled.phrase}" for signalled in signals)

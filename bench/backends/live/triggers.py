@@ -49,6 +49,12 @@ class Triggers:
         if error := self._errors.pop(watch, None):
             raise error
 
+    @property
+    def may_fire(self) -> bool:
+        """Whether a callback waits for its event."""
+        with self._lock:
+            return any(watch.fire and watch not in self._firing for watch in self._armed)
+
     def _connect(self) -> None:
         is_needed = any(watch.trigger.call for watch in self._armed)
         for name, node in self._nodes.items():
@@ -86,7 +92,8 @@ class Triggers:
         try:
             shown = self._nodes[node].hide(event)[:MAX_EVENT_LENGTH]
             self._timeline.record(Triggered(self._timeline.clock(), node, watch.trigger, shown))
-            watch.fire(node)
+            if watch.fire:
+                watch.fire(node)
         except BaseException as error:  # noqa: BLE001
             self._errors[watch] = error
         finally:
