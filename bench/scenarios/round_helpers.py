@@ -4,22 +4,27 @@ A fact that the system does not report, such as the term, counts as not observed
 """
 
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
+from contextlib import AbstractContextManager
 from pathlib import PurePath
 
 from bench.api import (
     Access,
     Cluster,
     Cut,
+    FailedFsync,
     FileSyscall,
+    FullDisk,
     Kill,
     Mode,
     NodeStatus,
     Operation,
     Outcome,
+    PowerLoss,
     RoundContext,
     Trigger,
 )
+from faults.disk.file_syscalls import DESTRUCTIVE_KINDS
 
 SLOW_WRITE_S = 0.75
 """On a busy machine, a burst of writes can stay open for this long although the node is committing them."""
@@ -30,6 +35,12 @@ TWO_COMPACTIONS = 2.2
 GETS_SNAPSHOT = "the lagging node gets a snapshot"
 INDEX_IN_NAME = re.compile(r"(?<![\da-z])0*([1-9a-f][\da-f]{2,4})(?![\da-z])")
 """A decimal or hexadecimal log index, or a high term. A counter of files is shorter, and a timestamp longer."""
+FAULTS_AT_CALLS: dict[str, Callable[[str], Kill | PowerLoss | FailedFsync | FullDisk]] = {
+    "kill": Kill,
+    "power_loss": lambda node: PowerLoss((node,)),
+    "failed_fsync": FailedFsync,
+    "full_disk": FullDisk,
+}
 
 
 def status_of(cluster: Cluster, node: str) -> NodeStatus:
@@ -82,6 +93,38 @@ def has_uncommitted(cluster: Cluster, context: RoundContext, node: str, since_s:
     has_synced = any(call.kind == "sync" for call in file_syscalls(context, [node], since_s))
     has_acknowledged = any(write.node == node and write.invoked_s >= since_s for write in cluster.history.writes)
     return has_synced and not has_acknowledged and bool(open_writes(cluster, context, node, since_s))
+
+
+class FaultAtCall:
+    """One of the `FAULTS_AT_CALLS` at the first file syscall of `node` for which `selects` returns True.
+
+    A kill and a full disk follow that call. A power loss and a failed fsync precede it, because a sync would leave
+    them nothing to lose.
+    """
+
+    def __init__(self, cluster: Cluster, node: str, fault: str, selects: Callable[[FileSyscall], bool]) -> None:
+        self._cluster = cluster
+        self._node = node
+        self._fault = fault
+        self._selects = selects
+        self.has_fired = False
+
+    def armed(self) -> AbstractContextManager[None]:
+        """Watch the node's syscalls until the block ends."""
+        after = self._fault in ("kill", "full_disk") and self._cluster.supports("after_file_syscalls")
+        return self._cluster.watch_files(self._accepts, self._fire, after=after, needs=[self._fault])
+
+    def _accepts(self, node: str, call: FileSyscall) -> bool:
+        return node == self._node and self._selects(call)
+
+    def _fire(self, node: str) -> None:
+        self._cluster.begin(FAULTS_AT_CALLS[self._fault](node))
+        self.has_fired = True
+
+
+def is_destructive(pattern: str) -> bool:
+    """Return whether the file syscall with this `FileSyscall.pattern` destroys old state."""
+    return pattern.startswith(DESTRUCTIVE_KINDS)
 
 
 class LaggingNode:

@@ -7,6 +7,8 @@ import re
 from typing import NamedTuple
 
 CALL_KINDS = ("create", "sync", "rename", "link", "remove", "truncate", "allocate", "mkdir")
+DESTRUCTIVE_KINDS = ("rename", "remove", "truncate")
+"""The calls that destroy the old state of a file. A crash next to one is the most likely to do harm."""
 VARYING = re.compile(
     r"[\dA-Fa-f]{8}(-[\dA-Fa-f]{4}){3}-[\dA-Fa-f]{12}"  # a UUID
     r"|(?<![A-Za-z\d])(?=[A-Fa-f]*\d)[\dA-Fa-f]+(?![A-Za-z\d])"  # a hexadecimal number

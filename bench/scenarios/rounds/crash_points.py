@@ -15,7 +15,6 @@ from fnmatch import fnmatchcase
 from raft_bench.api import (
     Cluster,
     FileSyscall,
-    FullDisk,
     Kill,
     PowerLoss,
     Reset,
@@ -23,15 +22,15 @@ from raft_bench.api import (
     WaitTimeoutError,
     fault_round,
 )
-from raft_bench.round_helpers import GETS_SNAPSHOT, TWO_COMPACTIONS, LaggingNode, fall_behind
+from raft_bench.round_helpers import (
+    GETS_SNAPSHOT,
+    TWO_COMPACTIONS,
+    FaultAtCall,
+    LaggingNode,
+    fall_behind,
+    is_destructive,
+)
 
-FAULTS_AT_POINTS: dict[str, Callable[[str], Kill | PowerLoss | FullDisk]] = {
-    "kill": Kill,
-    "power_loss": lambda node: PowerLoss((node,)),
-    "full_disk": FullDisk,
-}
-DESTRUCTIVE = ("rename", "remove", "truncate")
-"""Syscalls that destroy the old state, and are therefore tried first."""
 RISKY_CHANCE = 0.6
 """The probability of choosing a syscall that destroys or replaces old state. Below 1, so later ones are tried too."""
 CHANCE_PER_TRIED_POINT = 0.04
@@ -59,7 +58,7 @@ class CrashPointTrigger:
         self._wanted = self._points.chosen
         self._is_drawn: dict[str, bool] = {}
         self._previous_kind = ""
-        self._has_fired = False
+        self._trigger = FaultAtCall(cluster, node, fault, self._selects)
 
     def inject(self, change_files: ChangeFiles, prepare: Callable[[], object] | None = None) -> None:
         """Call `change_files` to make the node change its files, and inject the fault at one of those syscalls.
@@ -70,19 +69,19 @@ class CrashPointTrigger:
         makes the syscall.
         """
         cluster = self._cluster
-        after = self._fault != "power_loss" and cluster.supports("after_file_syscalls")
+        trigger = self._trigger
         for _ in range(2):
             if prepare:
                 prepare()
-            with cluster.watch_files(self._selects, self._fire, after=after, needs=[self._fault]):
-                change_files(lambda: self._has_fired)
+            with trigger.armed():
+                change_files(lambda: trigger.has_fired)
                 # A node may serve again while it still changes its files in the background.
-                cluster.wait(self._context.election_s, until=lambda: self._has_fired)
-            if self._has_fired or not self._points.seen:
+                cluster.wait(self._context.election_s, until=lambda: trigger.has_fired)
+            if trigger.has_fired or not self._points.seen:
                 break
             least_tried = self._least_tried()
             self._wanted = self._wanted or least_tried
-        if not self._has_fired:
+        if not trigger.has_fired:
             raise WaitTimeoutError(f"the node made no syscall {self._wanted or 'that changes its files in {data}'}")
         self._points.tried[self._points.chosen] += 1
         self._context.observe("the fault begins at a file syscall of the node")
@@ -91,9 +90,7 @@ class CrashPointTrigger:
             self._context.needs.discard("kill")  # The node may have exited.
             cluster.begin(Kill(self._node))
 
-    def _selects(self, node: str, call: FileSyscall) -> bool:
-        if node != self._node:
-            return False
+    def _selects(self, call: FileSyscall) -> bool:
         if self._fault == "kill" and call.kind == "sync":  # A kill leaves the same files before and after a sync.
             return False
         point = call.pattern
@@ -113,18 +110,14 @@ class CrashPointTrigger:
 
     def _chance_of(self, point: str) -> float:
         replaces_old_state = self._fault == "kill" and self._previous_kind in ("remove", "truncate")
-        if point.startswith(DESTRUCTIVE) or replaces_old_state:
+        if is_destructive(point) or replaces_old_state:
             return RISKY_CHANCE
         return min(MAX_OTHER_CHANCE, CHANCE_PER_TRIED_POINT * len(self._points.tried))
 
     def _least_tried(self) -> str:
         seen = sorted(self._points.seen)
         self._context.rng.shuffle(seen)
-        return min(seen, key=lambda point: (self._points.tried[point], not point.startswith(DESTRUCTIVE)))
-
-    def _fire(self, node: str) -> None:
-        self._cluster.begin(FAULTS_AT_POINTS[self._fault](node))
-        self._has_fired = True
+        return min(seen, key=lambda point: (self._points.tried[point], not is_destructive(point)))
 
 
 def crash_point_round(sources: str, **weights: int) -> Callable[[Callable[..., None]], Callable[..., None]]:
@@ -137,7 +130,7 @@ def crash_point_round(sources: str, **weights: int) -> Callable[[Callable[..., N
     )
 
 
-@crash_point_round("ZOOKEEPER-2332, redisraft#43, PySyncObj's compaction", kill=3, power_loss=2)
+@crash_point_round("ZOOKEEPER-2332, redisraft#43, PySyncObj's compaction", kill=2, power_loss=1)
 def kill_while_serving(cluster: Cluster, context: RoundContext, fault: str) -> None:
     """Stop a node at one of the file syscalls of a compaction, and make the majority depend on it."""
     sides = context.divide()
@@ -150,7 +143,7 @@ def kill_while_serving(cluster: Cluster, context: RoundContext, fault: str) -> N
     context.continue_without(sides.near)
 
 
-@crash_point_round("VelesDB#898, ZooKeeper's purge", kill=6, power_loss=3, full_disk=1)
+@crash_point_round("VelesDB#898, ZooKeeper's purge", kill=2, power_loss=1, full_disk=1)
 def kill_while_starting(cluster: Cluster, context: RoundContext, fault: str) -> None:
     """Restart a node, stop it again at one of the file syscalls of its recovery, and make the majority depend on it."""
     sides = context.divide()
@@ -164,7 +157,7 @@ def kill_while_starting(cluster: Cluster, context: RoundContext, fault: str) -> 
 
 
 @crash_point_round(
-    "ZOOKEEPER-2872 (with a power loss), ZOOKEEPER-3104, etcd#7628, RATIS-2507", kill=2, power_loss=4, full_disk=1
+    "ZOOKEEPER-2872 (with a power loss), ZOOKEEPER-3104, etcd#7628, RATIS-2507", kill=1, power_loss=3, full_disk=1
 )
 def kill_while_catching_up(cluster: Cluster, context: RoundContext, fault: str) -> None:
     """Keep a node away until it needs a snapshot, and stop it at a file syscall while it installs that snapshot.
