@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from bench.core.case import PlannedRound, Rounds
 
 
-def as_listed(body: Rounds, _seed: int, has_time: Callable[[], bool], _executions: object) -> Iterator[PlannedRound]:
+def as_listed(body: Rounds, _seed: int, has_time: Callable[[], bool], *_state: object) -> Iterator[PlannedRound]:
     """Yield the case's first round, and the others while there is time."""
     return itertools.takewhile(lambda planned: planned is body.rounds[0] or has_time(), body.rounds)
 

@@ -247,7 +247,10 @@ class PlannedRound(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit
     name: str
     seed: int = 0
     point: str = ""
-    """A wildcard pattern for the syscall at the round's crash point, if any. By default the round chooses one."""
+    """A wildcard pattern for the syscall at the round's crash point, if any. By default the round chooses one.
+
+    For a sweep, this is one step, such as ``"sync state.db #2"``. By default a sweep runs all its steps.
+    """
     modifier: str = ""
     """The name of an event before, during or after the round, such as ``"then_restart"``. The default is none."""
 

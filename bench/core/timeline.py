@@ -124,7 +124,7 @@ class RoundEnded(Record, frozen=True):
     missed: str = ""
     """Why the round did not complete, or "" if it did."""
     points: tuple[str, ...] = ()
-    """The crash points that the round saw: file syscalls at which it could have stopped a node."""
+    """The crash points that the round saw: file syscalls at which it could have stopped a node, or a sweep's steps."""
     observations: tuple[tuple[str, bool], ...] = ()
     """Each condition of the round's precondition, and whether it was observed."""
     needs: tuple[str, ...] = ()
@@ -135,6 +135,8 @@ class RoundEnded(Record, frozen=True):
     """The duration of each wait for a write after the loss of a leader."""
     stopped_at_violation: bool = False
     """Whether a violation, rather than a timeout or an error, kept the round from completing."""
+    step: str = ""
+    """For a sweep, what its step did to a node, as in "killed after the 2nd sync of state.db, while it started"."""
 
     @property
     def phrase(self) -> str:

@@ -32,20 +32,20 @@ def _headlines(reproduction: Reproduction) -> list[str]:
     if is_own_count or not violation.attempts:
         before = "it failed once"
     measured = f"'{violation.signature}' {_summary(reproduction)}; before, {before}"
-    original = reproduction.original
+    wider = reproduction.confirmations
     if outcome is ReplayOutcome.FAILED:
-        failed, *_ = reproduction.failed or (original.failed if original else [])
+        failed, *_ = [each for series in (reproduction, *wider.values()) for each in series.failed]
         other, *_ = failed.violations
         decision = f"an attempt had another violation, {other.verdict} '{signature(other)}'"
-    elif original and original.recurrences:
-        decision = "the original case (before shrinking) still fails"
+    elif still_failing := [name for name, series in wider.items() if series.recurrences]:
+        decision = f"{still_failing[0]} still fails"
     else:
         return [f"{outcome}: {measured}"]
-    return [f"{outcome}: {decision}", f"  {'in the smallest case, ' if original else ''}{measured}"]
+    return [f"{outcome}: {decision}", f"  {'in the smallest case, ' if wider else ''}{measured}"]
 
 
 def _summary(reproduction: Reproduction) -> str:
-    """Return a phrase such as "occurred in 2 of 5 attempts", without the attempts of the original case."""
+    """Return a phrase such as "occurred in 2 of 5 attempts", without those of the confirmations."""
     attempts = counted(len(reproduction.earlier.numbers) + len(reproduction.attempts), "attempt")
     if recurrences := reproduction.earlier.recurrences + len(reproduction.recurrences):
         return f"occurred in {recurrences} of {attempts}"
@@ -60,8 +60,8 @@ def _details(reproduction: Reproduction) -> Iterator[str]:
     yield from _differences(reproduction)
     if precondition := reproduction.violation.precondition:
         yield f"precondition: {precondition}"
-    if reproduction.original and reproduction.original.attempts:
-        yield f"in the original case (before shrinking), it {_summary(reproduction.original)}"
+    if begun := {name: series for name, series in reproduction.confirmations.items() if series.attempts}:
+        yield from (f"in {name}, it {_summary(series)}" for name, series in begun.items())
     elif errors := [each.error for each in reproduction.errors if each.error]:
         yield f"an attempt had an ERROR: {errors[0].reason}"
     elif reproduction.outcome is ReplayOutcome.INCONCLUSIVE:
@@ -105,7 +105,7 @@ def _setup(plan: Plan) -> dict[str, object]:
 
 
 def _other_violations(reproduction: Reproduction) -> Iterator[str]:
-    attempts = [*reproduction.attempts, *(reproduction.original.attempts if reproduction.original else ())]
+    attempts = [each for series in (reproduction, *reproduction.confirmations.values()) for each in series.attempts]
     others = Counter[str]()
     for each in attempts:
         if not each.recurrence:

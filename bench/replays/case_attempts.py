@@ -3,15 +3,21 @@
 from collections.abc import Callable, Collection, Iterator
 from typing import TypeVar
 
+from msgspec.structs import replace
+
 from bench.checkers.fault_coverage import some_fault_hit
+from bench.cluster.round_engine.sweep import OCCURS
 from bench.core.build import Build
-from bench.core.case import Case, Rounds
+from bench.core.case import Case, PlannedRound, Rounds
+from bench.core.coverage import RoundResult
 from bench.core.verdict import CheckResult, Verdict
 from bench.replays.project import Project
 from bench.replays.records import Attempt, Failure, Measurement
 from bench.replays.reproduction import MAX_INCONCLUSIVE_ATTEMPTS, Purpose, Reproduction, why_undecided
 from bench.replays.violations import executions
 from bench.runs.result import Run
+from bench.scenarios.rounds import SWEEPS
+from faults.phrases import listed
 
 REPRODUCTION_ATTEMPTS = 10
 """The most attempts to make a case fail again, for shrinking it or for keeping its cluster."""
@@ -57,6 +63,45 @@ def _why_round_missed(run: Run, round_name: str, *, needs_precondition: bool) ->
     return f"{round_name} was not run: {run.decisive.reason}" if round_name and not results else None
 
 
+def _why_steps_missed(run: Run, case: Case) -> str | None:
+    """Return why a run that has sweeps shows nothing about one of them, or None.
+
+    A step that does not occur is no such reason, because a fix may have removed it. A pass of the whole sweep then
+    decides. Of the steps of a whole sweep, each must have been completed at least once.
+    """
+    whole = {planned.name for planned in _sweeps_of(case) if not planned.point}
+    is_lenient = case.violation is not None and not case.violation.needs_precondition
+    reasons: dict[tuple[str, str], list[str]] = {}
+    for result in run.coverage.results:
+        ended = result.ended
+        if ended.round.name in whole or (case.violation and ended.round.name == case.violation.round):
+            others = tuple((what, is_seen or what == OCCURS or is_lenient) for what, is_seen in ended.observations)
+            why = RoundResult(replace(ended, observations=others)).unmet_precondition
+            step = ended.round.point if ended.round.name in whole else ""
+            reasons.setdefault((ended.round.name, step), []).append(why and f"{ended.round}: {why}")
+    needed = whole | {case.violation.round} if case.violation else whole
+    if absent := sorted(needed - {name for name, _ in reasons}):
+        return f"{absent[0]} was not run: {run.decisive.reason}"
+    return next((whys[-1] for whys in reasons.values() if all(whys)), None)
+
+
+def _sweeps_of(case: Case) -> list[PlannedRound]:
+    rounds = case.body.rounds if isinstance(case.body, Rounds) else ()
+    return [planned for planned in rounds if planned.name in SWEEPS]
+
+
+def _wider_cases(case: Case) -> dict[str, Case]:
+    """Return the cases that must pass once before the failure of `case` is fixed, by a phrase that names each."""
+    cases = {"the original case (before shrinking)": case.original} if case.original else {}
+    steps = [planned for planned in _sweeps_of(case) if SWEEPS[planned.name].is_step(planned.point)]
+    if steps and case.violation:
+        sweeps = {planned.name: replace(planned, point="") for planned in steps}
+        violation = replace(case.violation, round=steps[-1].name, reproduced=0, attempts=0)
+        whole = replace(case, violation=violation, found=None).with_body(rounds=tuple(sweeps.values()), repeat=1)
+        cases[f"the whole {listed(list(sweeps))}"] = whole
+    return cases
+
+
 def _results_of(run: Run) -> tuple[CheckResult, ...]:
     """Return the run's results. That no fault has hit is no doubt if there was none, because the bug needs none."""
     if run.coverage.injected:
@@ -88,10 +133,13 @@ class CaseAttempts:
         measured_on = case.measured_on or case.build
         measurement = Measurement(violation=case.violation, builds=(measured_on,) if measured_on else ())
         failure = Failure(violation=case.violation, build=case.build, measurements=(measurement,))
-        original = case.original.violation if case.original else None
-        self.reproduction = Reproduction(failure, purpose, ignored=ignored, original=original, min_passes=min_passes)
+        self._wider = _wider_cases(case)
+        confirmations = {name: wider.violation for name, wider in self._wider.items() if wider.violation}
+        self.reproduction = Reproduction(
+            failure, purpose, ignored=ignored, confirmations=confirmations, min_passes=min_passes
+        )
         self.runs: list[Run] = []
-        """The runs by their `Attempt.number`, including those of the case from before shrinking."""
+        """The runs by their `Attempt.number`, including those of the confirmations."""
 
     def add(self, run: Run) -> Run:
         """Count a run of the case, and return it."""
@@ -100,7 +148,10 @@ class CaseAttempts:
     def _add(self, run: Run, case: Case, reproduction: Reproduction) -> Run:
         violation = reproduction.violation
         body = case.body
-        missed = _why_round_missed(run, violation.round, needs_precondition=violation.needs_precondition)
+        if violation.round in SWEEPS:
+            missed = _why_steps_missed(run, case)
+        else:
+            missed = _why_round_missed(run, violation.round, needs_precondition=violation.needs_precondition)
         attempt = Attempt(
             number=len(self.runs),
             results=_results_of(run),
@@ -117,14 +168,16 @@ class CaseAttempts:
         """Replay the case with `run_once`, and yield each run, until the answer is final."""
         while self.reproduction.attempts_left:
             yield self.add(run_once(self._case))
-        yield from self.run_original(run_once)
+        yield from self.run_confirmations(run_once)
 
-    def run_original(self, run_once: Callable[[Case], Run]) -> Iterator[Run]:
-        """If the shrunk case has passed enough attempts, replay the original case too, and yield those runs."""
-        case = self._case.original
-        original = self.reproduction.original
-        while case and original and self.reproduction.has_passed and original.attempts_left:
-            yield self._add(run_once(case), case, original)
+    def run_confirmations(self, run_once: Callable[[Case], Run]) -> Iterator[Run]:
+        """If the case has passed enough attempts, replay the wider cases too, and yield those runs.
+
+        These are the case from before shrinking, and for a step of a sweep that whole sweep.
+        """
+        for name, series in self.reproduction.confirmations.items():
+            while self.reproduction.has_passed and self.reproduction.unconfirmed is series and series.attempts_left:
+                yield self._add(run_once(self._wider[name]), self._wider[name], series)
 
     @property
     def failed(self) -> list[Run]:
@@ -137,4 +190,4 @@ class CaseAttempts:
 
     @property
     def _reproductions(self) -> list[Reproduction]:
-        return list(filter(None, (self.reproduction, self.reproduction.original)))
+        return [self.reproduction, *self.reproduction.confirmations.values()]

@@ -11,7 +11,7 @@ passes. The others have new seeds, which are the same in every replay.
 
 import itertools
 import math
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from enum import Enum, StrEnum, auto
 from functools import cache
 from typing import NamedTuple
@@ -59,8 +59,8 @@ class Purpose(Enum):
     """Measure the rate if none holds for the build and the conditions, or else confirm a fix."""
     INSPECTION = auto()
     """End at the first failure, and store no attempt, because the user may interfere in a debugger."""
-    ORIGINAL = auto()
-    """Let the case from before shrinking pass once, because shrinking can swap one bug for another."""
+    CONFIRMATION = auto()
+    """Let a wider case pass once, because shrinking can swap one bug for another, and a change can move a step."""
 
 
 class ReplayOutcome(StrEnum):
@@ -120,8 +120,8 @@ class Reproduction:
     """The attempts of one replay of `failure`, how many more it needs, and its answer. `add` reports each attempt.
 
     `conditions` are those that are known before the first attempt. Any other violation is a failure too, unless its
-    signature is in `ignored`, or the case's search ignored it. `original` is the violation of the case from before
-    shrinking. At least `min_passes` attempts must pass.
+    signature is in `ignored`, or the case's search ignored it. `confirmations` has the violations of the wider cases
+    that must also pass, by a phrase that names each case. At least `min_passes` attempts must pass.
     """
 
     def __init__(
@@ -131,16 +131,17 @@ class Reproduction:
         conditions: Conditions | None = None,
         *,
         ignored: Collection[str] = (),
-        original: StoredViolation | None = None,
+        confirmations: Mapping[str, StoredViolation] | None = None,
         min_passes: int = 1,
     ) -> None:
         self.failure = failure
         self.purpose = purpose
         self.conditions = conditions or {}
         self.ignored = (*failure.violation.ignored, *ignored)
-        self.original: Reproduction | None = None
-        if original:
-            self.original = Reproduction(Failure(violation=original), Purpose.ORIGINAL, ignored=ignored)
+        self.confirmations = {
+            name: Reproduction(Failure(violation=violation), Purpose.CONFIRMATION, ignored=ignored)
+            for name, violation in (confirmations or {}).items()
+        }
         self.build: Build | None = None
         """The build of the first attempt that has one."""
         self.written = {name for known in failure.measurements for name in known.written}
@@ -202,7 +203,7 @@ class Reproduction:
     @property
     def needed(self) -> int | None:
         """The number of passes after which the failure is fixed or not seen, or None without a rate."""
-        if self.purpose is Purpose.ORIGINAL:
+        if self.purpose is Purpose.CONFIRMATION:
             return 1
         if self.is_measuring or not self.measurement:
             return None
@@ -297,7 +298,7 @@ class Reproduction:
 
     @property
     def attempts_left(self) -> int:
-        """The number of further attempts if none of them decides, without those of the original case."""
+        """The number of further attempts if none of them decides, without those of the confirmations."""
         left = self._measuring_attempts_left() if self.is_measuring else self._proving_attempts_left()
         return max(left, 0 if self._checked else 1)  # Stored passes alone never give an answer.
 
@@ -359,7 +360,7 @@ class Reproduction:
     @property
     def objection(self) -> str:
         """Why no number of passes can confirm a fix, or ""."""
-        if self.purpose is Purpose.ORIGINAL:
+        if self.purpose is Purpose.CONFIRMATION:
             return ""
         same_build = self._same_build_objection() if self.purpose is not Purpose.REGRESSION_TEST else ""
         if self.measurement and self.measurement.violation.reproduced:
@@ -388,9 +389,14 @@ class Reproduction:
 
     @property
     def has_passed(self) -> bool:
-        """Whether enough attempts have passed. Only the original case may then still fail."""
+        """Whether enough attempts have passed. Only a confirmation may then still fail."""
         is_clean = self._checked and not (self.failed or self.errors or self.objection)
         return bool(is_clean and self.needed and not self._missing_passes)
+
+    @property
+    def unconfirmed(self) -> "Reproduction | None":
+        """The first of the confirmations that has not passed, if any."""
+        return next((wider for wider in self.confirmations.values() if not wider.has_passed), None)
 
     @property
     def outcome(self) -> ReplayOutcome:
@@ -400,15 +406,15 @@ class Reproduction:
             return ReplayOutcome.FAILED
         if not self.has_passed:
             return ReplayOutcome.INCONCLUSIVE
-        if self.original and not self.original.has_passed:
-            return self.original.outcome
+        if self.unconfirmed:
+            return self.unconfirmed.outcome
         return ReplayOutcome.FIXED if self.purpose is not Purpose.REGRESSION_TEST else ReplayOutcome.NOT_SEEN
 
     @property
     def exit_status(self) -> int:
         """The exit status of `replay`: that of any violation, 0 if fixed, or else `SKIP`."""
-        if self.has_passed and self.original:
-            return self.original.exit_status
+        if self.has_passed and self.unconfirmed:
+            return self.unconfirmed.exit_status
         if self.outcome is ReplayOutcome.REPRODUCED:
             return Verdict(self.failure.violation.verdict).exit_status
         if self.failed:

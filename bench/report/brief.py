@@ -125,7 +125,8 @@ def _case(view: RunView, result: CheckResult, *, is_uncut: bool) -> list[str]:
         return []
     rounds = list(view.evidence.records(RoundEnded))
     has_failed = result.verdict.is_violation
-    title, *items = terminal.faults(view.case, round_of(result, rounds) if has_failed else None).splitlines()
+    failed = round_of(result, rounds) if has_failed else None
+    title, *items = terminal.faults(view.case, failed, rounds).splitlines()
     if has_failed and appeared_in_recovery(result, rounds):
         title += "; the violation was detected after the last round"
     return [title, *(items if is_uncut else _first(items, MAX_FAULTS, "  "))]

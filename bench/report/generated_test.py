@@ -20,7 +20,7 @@ from bench.report.terminal import relative_path, replay_command, shrink_line, sy
 from bench.runs import checking, store
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import StoredRun
-from bench.scenarios.rounds import MEASURING_ROUNDS, ROUNDS
+from bench.scenarios.rounds import MEASURING_ROUNDS, ROUNDS, SWEEPS
 from bench.scenarios.steps.codegen import write_attempts, write_rounds, write_schedule, write_steps, write_test
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from bench.workloads.custom import OWN
@@ -176,8 +176,10 @@ def _describe_violation(violation: StoredViolation, manifest: Manifest | None) -
 
 
 def _describe_rounds(body: Rounds) -> list[str]:
-    names = dict.fromkeys(planned.name for planned in body.rounds)
-    executed = [f"{name}: {ROUNDS[name].description}" if name in ROUNDS else name for name in names]
+    points = dict.fromkeys((planned.name, planned.point if planned.name in SWEEPS else "") for planned in body.rounds)
+    executed = [f"{name}: {ROUNDS[name].describe(point)}" if name in ROUNDS else name for name, point in points]
+    if any(point for _, point in points):
+        executed.append("If those attempts pass, the whole sweep runs once, because a change can move a step.")
     modifiers = dict.fromkeys(planned.modifier for planned in body.rounds)
     executed += [f"{name}: {MODIFIERS[name].description}" for name in modifiers if name in MODIFIERS]
     return [RUNS_ROUNDS, *executed]

@@ -163,34 +163,38 @@ def header(manifest: Manifest) -> list[str]:
     ]
 
 
-def faults(case: Case, failed: RoundEnded | None = None) -> str:
-    """Return a heading and the case's steps, faults or rounds. Given the round that `failed`, list only that round."""
+def faults(case: Case, failed: RoundEnded | None = None, executed: Iterable[RoundEnded] = ()) -> str:
+    """Return a heading and the case's steps, faults or rounds. Given the round that `failed`, list only that round.
+
+    The `executed` rounds say which steps of sweeps were reached.
+    """
     nodes = listed(case.plan.nodes)
     match case.body:
         case Steps(steps=steps):
             return _section(f"the steps, on {nodes}", write_steps(steps, len(case.plan.nodes)))
         case Rounds() as rounds:
-            return _rounds(rounds, failed)
+            return _rounds(rounds, failed, executed)
         case Schedule(faults=()):
             return f"no fault is needed: it fails as soon as the cluster of {nodes} starts"
         case schedule:
             return _section(f"the schedule, {schedule.length_s:g} s on {nodes}", map(str, schedule.faults))
 
 
-def _rounds(body: Rounds, failed: RoundEnded | None) -> str:
+def _rounds(body: Rounds, failed: RoundEnded | None, executed: Iterable[RoundEnded]) -> str:
     title = f"{body.size} on {listed(body.names.nodes)}"
     if body.repeat > 1:
         title += f", up to {body.repeat} times"
     if body.left_out:
         title += f", without {listed(body.left_out, 'or')}"
     shown = body.rounds
-    if failed and len(shown) > 1:
+    if failed and (len(shown) > 1 or (failed.step and failed.round not in shown)):
         shown = (failed.round,)
         title += "; the round below caused the violation, or first exposed it"
+    steps = {ended.round: ended.step for ended in (*executed, failed) if ended}
     lines = []
     for planned in shown:
         if planned.name in ROUNDS:
-            lines.append(f"{planned}: {ROUNDS[planned.name].description}")
+            lines.append(f"{planned}: {steps.get(planned) or ROUNDS[planned.name].describe(planned.point)}")
         else:
             lines.append(str(planned))
     return _section(title, lines)

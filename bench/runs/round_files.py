@@ -4,6 +4,7 @@ from pathlib import Path
 
 from bench.cluster.round_engine.fault_round import gather
 from bench.cluster.round_engine.modifiers import MODIFIERS
+from bench.cluster.round_engine.sweep import ALL_SWEEPS
 from bench.core.capabilities import CAPABILITIES
 from bench.core.user_code.loading import execute_file
 from bench.scenarios.rounds import ROUNDS, Round
@@ -35,4 +36,4 @@ def known_rounds(file: Path | None) -> dict[str, Round]:
 def check_unsupported(system: SystemDefinition) -> None:
     """Raise UserError if the system config's `unsupported` setting has an unknown name, such as a misspelled fault."""
     families = (round_.family for round_ in ROUNDS.values())
-    system.check_unsupported(dict.fromkeys((*CAPABILITIES, *FUNCTIONS, *families, *ROUNDS, *MODIFIERS)))
+    system.check_unsupported(dict.fromkeys((*CAPABILITIES, *FUNCTIONS, *families, *ROUNDS, ALL_SWEEPS, *MODIFIERS)))

@@ -18,8 +18,9 @@ from bench.cluster.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.cluster.round_engine.modifiers import MODIFIERS
 from bench.cluster.round_engine.runner import RoundRunner
+from bench.cluster.round_engine.sweep import STOPS, CallSweep, Sweep
 from bench.core.body import MAX_NODES, ClusterSize, NodeNames
-from bench.core.case import Case, LoadSize, Plan, Rounds, Settings, TimeoutScale
+from bench.core.case import Case, LoadSize, Plan, PlannedRound, Rounds, Settings, TimeoutScale
 from bench.core.checker import AnyCheck, Reads
 from bench.core.evidence import Evidence
 from bench.core.schedule import Admin, Schedule
@@ -50,6 +51,8 @@ LIMIT_S = 300.0
 """The time limit of a test at a timeout scale of 1, many times the duration of the longest built-in scenario."""
 SCHEDULE_SLACK = 3
 """A case may take this many times the length of its schedule, because real processes can fall behind."""
+STEPS_PER_SWEEP = 60
+"""The steps for which the time limit allows, if a sweep runs whole."""
 ROUNDS_PER_LIMIT = 10
 """The number of rounds that add `LIMIT_S` to the time limit of a case."""
 LEFT_OUT = "left out"
@@ -286,22 +289,48 @@ def _for_rounds(spec: RunSpec, body: Rounds, of_load: Sequence[str], known: Mapp
     for number, planned in enumerate(body.rounds):
         if planned.name not in known:
             advice = f"see `{PROGRAM} list --all`, or pass its file with `replay --rounds` or `run_rounds(file=...)`"
+            if variants := [name for name, round_ in known.items() if round_.family == planned.name]:
+                advice = f"name one of its variants: {', '.join(variants)}"
             raise UserError(f"there is no round {planned.name!r}; {advice}")
         if known[planned.name].place == "start" and (number or planned.modifier):
             raise UserError(f"cannot run {planned.pair}: it starts the nodes; put it first, without a modifier")
+        _check_step(planned, known[planned.name])
         needs |= dict.fromkeys(known[planned.name].needs)
         if planned.modifier:
             require_known("modifier", planned.modifier, MODIFIERS)
             needs |= dict.fromkeys(MODIFIERS[planned.modifier].needs)
+    whole_sweeps = sum(isinstance(known[planned.name], Sweep) and not planned.point for planned in body.rounds)
+    executions = len(body.rounds) + STEPS_PER_SWEEP * whole_sweeps
     return replace(
         spec,
         needs=tuple(needs),
         start="deferred" if known[body.rounds[0].name].place == "start" else "ready",
         probes_service=False,
+        precondition=spec.precondition and _without_step_faults(spec.precondition, body, known),
         # Intercepting every write is slow and needs a restart, so only a case that asks for it fills a disk.
         left_out={"full_disk"}.difference(needs).union(body.left_out),
-        limit_s=spec.limit_s * (1 + len(body.rounds) * body.repeat / ROUNDS_PER_LIMIT),
+        limit_s=spec.limit_s * (1 + executions * body.repeat / ROUNDS_PER_LIMIT),
     )
+
+
+def _without_step_faults(precondition: Precondition, body: Rounds, known: Mapping[str, Round]) -> Precondition:
+    """Return the precondition without the disk faults of the case's sweeps, whose steps a fix may have removed."""
+    sweeps = (known[planned.name] for planned in body.rounds)
+    of_steps = {sweep.fault for sweep in sweeps if isinstance(sweep, CallSweep) and sweep.fault not in STOPS}
+    faults = tuple(kind for kind in precondition.faults if kind not in of_steps)
+    during = tuple(kind for kind in precondition.during if kind not in of_steps)
+    return msgspec.structs.replace(precondition, faults=faults, during=during)
+
+
+def _check_step(planned: PlannedRound, round_: Round) -> None:
+    """Raise UserError if a sweep is planned with a modifier, or at a point that cannot be one of its steps."""
+    if not isinstance(round_, Sweep):
+        return
+    if planned.modifier:
+        raise UserError(f"cannot run {planned.pair}: a sweep needs an idle cluster; leave the modifier out")
+    if planned.point and not round_.is_step(planned.point):
+        advice = "copy one from a run of this sweep, or leave the point out to run all"
+        raise UserError(f"cannot run {planned}: that is no step; {advice}")
 
 
 def _for_schedule(spec: RunSpec, schedule: Schedule, workload: Workload) -> RunSpec:

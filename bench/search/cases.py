@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 
 from bench.backends.live.capabilities import unsupported_here, why_unsupported_here
 from bench.cluster.round_engine.modifiers import MODIFIERS
+from bench.cluster.round_engine.sweep import Sweep
 from bench.core.case import Case, LoadSize, NodeSettings, Rounds, Settings
 from bench.core.verdict import Visibility
 from bench.runs.round_files import check_unsupported
@@ -27,6 +28,8 @@ FULL_DISK_EVERY = 4
 
 With five nodes reconnecting during a partition, intercepted writes were slow enough to cause an outage.
 """
+FULL_DISK_EVERY_IN_SWEEPS = 3
+"""The same for a search of sweeps alone. A full disk is the fault of almost a third of their steps."""
 START_ROUND_EVERY = 4
 """One case in this many begins with a startup round."""
 WRITERS = (6, 6, 12, 32)
@@ -54,6 +57,10 @@ class SearchSpace(NamedTuple):
     settings: tuple[str, ...] = ()
     """The fields of `NodeSettings` that affect the system."""
 
+    @property
+    def sweeps(self) -> list[RoundSpec]:
+        return [spec for spec in self.rounds if spec.is_sweep]
+
     def with_selection(
         self, names: Sequence[str], known: Mapping[str, Round], faults: Sequence[str], nodes: int | None
     ) -> SearchSpace:
@@ -77,13 +84,16 @@ class SearchSpace(NamedTuple):
         check_unsupported(system)
         system.check_size(nodes or system.nodes)
         supported = [
-            RoundSpec(round_.name, round_.weight or 1, round_.place, round_.minimum, round_.needs)
+            RoundSpec(
+                round_.name, round_.weight or 1, round_.place, round_.minimum, round_.needs, isinstance(round_, Sweep)
+            )
             for round_ in rounds
             if round_.name in named
             or round_.family in named
-            or not (system.why_unsupported(round_.name) or system.why_unsupported(round_.family))
+            or not any(map(system.why_unsupported, round_.config_names))
         ]
-        sizes = [nodes or len(system.roles) or max(size, system.nodes) for size in SIZES]
+        usual_sizes = SIZES[:1] if supported and all(spec.is_sweep for spec in supported) else SIZES
+        sizes = [nodes or len(system.roles) or max(size, system.nodes) for size in usual_sizes]
         system.check_size(max(sizes))
         runnable = fitting(supported, max(sizes), without | self.left_out)
         if not runnable:
@@ -130,7 +140,8 @@ class SearchSpace(NamedTuple):
 
         In each block of `FULL_DISK_EVERY` consecutive seeds, only the last seed that gets the smallest cluster may.
         """
-        rest = range(seed, seed - seed % FULL_DISK_EVERY + FULL_DISK_EVERY)
+        every = FULL_DISK_EVERY_IN_SWEEPS if all(spec.is_sweep for spec in self.rounds) else FULL_DISK_EVERY
+        rest = range(seed, seed - seed % every + every)
         return [other for other in rest if self._size_of(other) == min(self.sizes)] == [seed]
 
     def starts_under_fault(self, seed: int) -> bool:
@@ -141,6 +152,8 @@ class SearchSpace(NamedTuple):
         rng = random.Random(f"{seed}/life")  # Another text would give every seed another case.
         size = self._size_of(seed)
         rounds = fitting(self.rounds, size)
+        if size > min(self.sizes):  # A sweep tests one node, so more of them would only slow it down.
+            rounds = [spec for spec in rounds if not spec.is_sweep] or rounds
         if not self._can_fill_disk(seed):
             rounds = fitting(rounds, size, ["full_disk"]) or rounds
         return Case(

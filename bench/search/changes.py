@@ -131,7 +131,7 @@ def config_changes(system: SystemSpec) -> list[Change]:
 
 def impossible_round(system: SystemSpec, round_: Round, left_out: Collection[str] = ()) -> Skipped | None:
     """Return a `Skipped` if the machine, the system or the faults that are `left_out` rule out this round."""
-    skip = impossible(system, round_.name, (round_.name, round_.family, *round_.needs), left_out)
+    skip = impossible(system, round_.name, (*round_.config_names, *round_.needs), left_out)
     if skip is None:
         return None
     change = skip.change if round_.weight else ""  # A round without weight would still have to be named.

@@ -1,7 +1,7 @@
 """The state and events that a search shares with a running case, and the rules for when that case ends."""
 
 import math
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -10,6 +10,7 @@ from typing import NamedTuple
 from bench.cluster.cluster import Cluster
 from bench.cluster.round_engine.fault_round import Round
 from bench.cluster.round_engine.runner import STOPPED_AT_VIOLATION, RoundRunner
+from bench.cluster.round_engine.sweep import Sweep
 from bench.core.case import LoadSize, PlannedRound, Rounds
 from bench.core.errors import WaitTimeoutError
 from bench.core.evidence import Evidence
@@ -19,7 +20,8 @@ from bench.core.violation import finding_of, is_covered
 from bench.core.workload import Workload
 from bench.report.brief import early_brief
 from bench.runs.specs import LIMIT_S, RunSpec
-from bench.search.selection import OPENING_ROUNDS
+from bench.search.selection import OPENING_ROUNDS, RoundSpec
+from bench.search.sweeps import Executions, Slices, SweptSteps
 from faults.unpatched import time
 
 CHECKS = "the checks"
@@ -30,6 +32,8 @@ MAX_WRITES = 20_000
 """The writes after which a case ends, because a longer history takes too long to check."""
 MIN_ROUNDS = 14
 """The minimum rounds per case. Without it, a system with slow elections would run mostly first and last rounds."""
+STEP_SHARE = 0.25
+"""The part of a round for which the step of a sweep counts towards `MIN_ROUNDS`."""
 LAST_ROUND_S = 5.0
 """A case starts its last round this long before the search's deadline. It is about one round's duration."""
 REST_S = 5.0
@@ -47,13 +51,15 @@ class CaseEvent(NamedTuple):
     seconds: float | None = None
     """The time to add to a round's total, or None if this event marks the start of the activity."""
     pair: str = ""
-    """The `PlannedRound.pair` of a starting round that has a modifier (an extra fault or load). Otherwise empty."""
+    """The text of a starting round that has a modifier (an extra fault or load) or a step. Otherwise empty."""
     violation: CheckResult | None = None
     """A violation that the case has just proven."""
     rounds: tuple[RoundEnded, ...] = ()
     """The rounds up to that violation, so that it can be replayed even if the case never ends."""
     is_known: bool = False
     """Whether the search already has the violation behind `verdict`, from this case or another."""
+    step: RoundEnded | None = None
+    """The run of a sweep that has just ended."""
     attempt: str = ""
     """An ID that distinguishes the runs of one seed on Dask."""
     explanation: str = ""
@@ -66,10 +72,6 @@ class CaseEvent(NamedTuple):
         return str(self.violation.signature) if self.violation else ""
 
 
-Executions = Mapping[str, tuple[int, float]]
-"""(Run count, total seconds) by activity. For a round-modifier pair, the seconds are always 0."""
-
-
 def with_events(earlier: Executions, events: Iterable[CaseEvent]) -> Executions:
     """Return each round's run count and total seconds: `earlier`, updated by `events`. A run counts from its start."""
     executions = dict(earlier)
@@ -80,10 +82,14 @@ def with_events(earlier: Executions, events: Iterable[CaseEvent]) -> Executions:
     return executions
 
 
-RoundOrder = Callable[[Rounds, int, Callable[[], bool], Callable[[], Executions]], Iterator[PlannedRound]]
+RoundOrder = Callable[
+    [Rounds, int, Callable[[], bool], Callable[[], Executions], Callable[[], Iterable[PlannedRound]]],
+    Iterator[PlannedRound],
+]
 """Chooses a case's rounds, each after the previous one has ended.
 
-It receives the body, the seed, a predicate for whether another round fits, and `SearchContext.executions`.
+It receives the body, the seed, a predicate for whether another round fits, `SearchContext.executions`, and the case's
+`Slices`.
 """
 
 
@@ -104,6 +110,10 @@ class SearchContext:
     found: frozenset[str] = frozenset()
     """The failure signatures reported before `position`."""
     ignored: tuple[str, ...] = ()
+    rounds: tuple[RoundSpec, ...] = ()
+    """The rounds of the search, among which `Slices` finds the sweeps."""
+    swept_earlier: SweptSteps = field(default_factory=SweptSteps)
+    """The steps of sweeps in `events[:position]`, and from before --resume."""
 
     def round_runner(self, cluster: Cluster, workload: Workload, size: LoadSize) -> RoundRunner:
         return SearchRoundRunner(cluster, workload, size, self)
@@ -140,6 +150,10 @@ class SearchContext:
     def executions(self) -> Executions:
         return with_events(self.earlier, self.events[self.position :])
 
+    def swept(self) -> SweptSteps:
+        steps = (event.step for event in self.events[self.position :] if event.step)
+        return self.swept_earlier.with_rounds(steps, self.rounds)
+
 
 class SearchRoundRunner(RoundRunner):
     """A runner for the rounds that a search picks. It reports progress, and injects nothing after a violation."""
@@ -155,7 +169,8 @@ class SearchRoundRunner(RoundRunner):
         super().__init__(cluster, workload, size)
 
     def run(self, planned: PlannedRound, round_: Round) -> str:
-        self._report(planned.name, pair=planned.pair if planned.modifier else "")
+        is_step = isinstance(round_, Sweep)
+        self._report(planned.name, pair=str(planned) if planned.modifier or is_step else "")
         since_s = self._cluster.now_s
         self._round = planned.name
         self._charged_until_s = since_s
@@ -170,6 +185,8 @@ class SearchRoundRunner(RoundRunner):
         # A finding already incurs a time penalty. Adding the outage's duration would starve the round.
         has_met_outage = bool(missed) and self._verdict is Verdict.OUTAGE
         self._charge(until_s=since_s if has_met_outage else self._cluster.now_s)
+        if is_step:
+            self._search.events.append(CaseEvent(self._backend.plan.seed, planned.name, seconds=0.0, step=self._ended))
         return missed
 
     def _charge(self, until_s: float) -> None:
@@ -192,7 +209,7 @@ class SearchRoundRunner(RoundRunner):
         recovery_s = 1 + self._start_s + 2 * self._cluster.election_s
         worthwhile_s = (self._start_s + recovery_s) / OVERHEAD_SHARE
         latest_s = self._start_s + LIMIT_S * self._cluster.plan.settings.wait_factor / 2  # A round may take minutes.
-        executed = 0
+        executed = 0.0
 
         def has_time() -> bool:
             left_s = search.ends_at - time.time()
@@ -200,9 +217,11 @@ class SearchRoundRunner(RoundRunner):
             has_room = len(self._cluster.history.writes) < MAX_WRITES and self._cluster.now_s < latest_s
             return (is_short or left_s < worthwhile_s) and has_room and left_s > LAST_ROUND_S
 
-        for planned in search.order(body, self._cluster.plan.seed, has_time, search.executions):
+        slices = Slices(search.rounds, body, search.executions, search.swept, search.ends_at)
+        for planned in search.order(body, self._cluster.plan.seed, has_time, search.executions, slices):
+            self._chain.continues = slices.continues
             yield planned
-            executed += 1
+            executed += STEP_SHARE if planned.point else 1
             if time.time() >= search.ends_at:
                 return
             if search.has_other_case(self._cluster.plan.seed):

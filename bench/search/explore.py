@@ -79,6 +79,8 @@ class Search:
         self.done_earlier = self.result.done
         self.to_run = () if self.has_stopped else difference(self.result.seeds, self.done_earlier)
         self.activities = RoundProgress(dict(self.result.rounds_run))
+        self._swept = self.result.swept
+        """The steps of all cases so far. The result has only those of the cases with a verdict."""
         self.totals = Totals()
         self.proven: dict[str, CaseEvent] = {}
         """The violations that running cases have reported, by failure signature. Their results come later."""
@@ -184,6 +186,8 @@ class Search:
         for event in self.activities.read(workers.events, running):
             if event.verdict and not event.is_known:
                 self._attempts[event.seed, event.attempt].events.append(event)
+            if event.step:
+                self._swept = self._swept.with_rounds([event.step], self.space.rounds)
             if event.explanation:
                 self._explanations.append(event)
             if event.signature:
@@ -206,6 +210,8 @@ class Search:
         likely = (likely_round(failure.result, result.coverage.rounds) for failure in result.by_signature())
         points = {ended.round.name: len(ended.points) or 1 for ended in likely if ended}
         charges_s = {spec.family: PENALTY_S / points[spec.name] for spec in self.space.rounds if spec.name in points}
+        for spec in self.space.sweeps:  # A sweep goes on to another step anyway.
+            charges_s.pop(spec.family, None)
         return [
             CaseEvent(result.case.seed, spec.name, seconds=charges_s[spec.family] * spec.weight)
             for spec in self.space.rounds
@@ -272,6 +278,8 @@ class Search:
             earlier=self.activities.executions,
             found=frozenset((*self.result.failures, *self.proven)),
             ignored=self.result.ignored,
+            rounds=self.space.rounds,
+            swept_earlier=self._swept,
         )
         if workers.dask_topic is None:
             context = replace(context, events=workers.events, position=self.activities.position)

@@ -1,7 +1,8 @@
 """The order in which a search runs its rounds: the simplest first, then every round once, then each for its share.
 
 A bug that one fault reveals should be reported with one fault, so the `OPENING_ROUNDS` come first. Each other round
-then runs once without a modifier. Later runs usually get a modifier that is new to the round.
+then runs once without a modifier. Later runs usually get a modifier that is new to the round. The sweeps run in slices
+between these rounds (`bench.search.sweeps`).
 
 A case begins with a list of the rounds that it can run, and chooses the next one when the last has ended. The choice
 depends on what all cases have run so far, so the run stores the rounds that it has run, and those replay.
@@ -9,15 +10,15 @@ depends on what all cases have run so far, so the run stores the rounds that it 
 
 import random
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import get_args
 
 from bench.cluster.round_engine.modifiers import MODIFIERS, Place
 from bench.core.case import PlannedRound, Rounds
 from bench.scenarios.rounds.random_faults import overlapping_faults
-from bench.search.context import Executions
 from bench.search.selection import FAULT_NAMES, OPENING_ROUNDS, RoundSpec, modifiers_of
+from bench.search.sweeps import Executions
 
 RUN_COST_S = 3.0
 """A fixed cost added to each run, about a round's mean duration. Without it, short rounds would dominate."""
@@ -53,15 +54,21 @@ class Order:
     modifiers: tuple[str, ...] = ()
 
     def __call__(
-        self, body: Rounds, seed: int, has_time: Callable[[], bool], executions: Callable[[], Executions]
+        self,
+        body: Rounds,
+        seed: int,
+        has_time: Callable[[], bool],
+        executions: Callable[[], Executions],
+        next_slice: Callable[[], Iterable[PlannedRound]],
     ) -> Iterator[PlannedRound]:
         rng = random.Random(f"{seed}/order")
         seeds = {planned.name: planned.seed for planned in body.rounds}
+        own = [spec for spec in self.rounds if spec.name in seeds]
         executed = 0
 
         def run_best(place: str) -> Iterator[PlannedRound]:
             nonlocal executed
-            candidates = [spec for spec in self.rounds if spec.place == place and spec.name in seeds]
+            candidates = [spec for spec in own if spec.place == place and not spec.is_sweep]
             so_far = executions()
             if spec := self._choose(candidates, so_far, rng):
                 modifier = self._choose_modifier(spec, body, so_far, rng)
@@ -70,9 +77,12 @@ class Order:
 
         yield from run_best("start")
         yield from run_best("first")
-        has_any = any(spec.place == "any" and spec.name in seeds for spec in self.rounds)
+        has_any = any(spec.place == "any" for spec in own)
         while has_any and (not executed or has_time()):
             yield from run_best("any")
+            for step in next_slice():
+                yield step
+                executed += 1
         yield from run_best("last")
 
     def _choose(self, candidates: Sequence[RoundSpec], so_far: Executions, rng: random.Random) -> RoundSpec | None:
@@ -82,7 +92,7 @@ class Order:
         for name in OPENING_ROUNDS:
             if name in untried:
                 return untried[name]
-        executed = [spec for spec in self.rounds if executions[spec.name]]
+        executed = [spec for spec in self.rounds if executions[spec.name] and not spec.is_sweep]
         if len(executed) < ROUNDS_BEFORE_OVERLAP and untried.keys() - {overlapping_faults.__name__}:
             candidates = [spec for spec in candidates if spec.name != overlapping_faults.__name__]
         families = {spec.family for spec in executed}
@@ -107,7 +117,7 @@ class Order:
         A round gets no modifier until it and every round family have run once, nor in `PLAIN_SHARE` of later runs.
         """
         families = {other.family for other in self.rounds if other.name in so_far}
-        in_case = {planned.name for planned in body.rounds}
+        in_case = {planned.name for planned in body.rounds} - {other.name for other in self.rounds if other.is_sweep}
         is_early = any(
             other.family not in families for other in self.rounds if other.place == "any" and other.name in in_case
         )

@@ -9,8 +9,9 @@ from bench.core.verdict import Verdict
 from bench.core.violation import is_covered
 from bench.runs.result import Run
 from bench.search.case_result import CaseResult
-from bench.search.context import RECOVERY, CaseEvent, Executions, with_events
+from bench.search.context import RECOVERY, CaseEvent, with_events
 from bench.search.seeds import Ranges, difference, ranges_of, union
+from bench.search.sweeps import Executions
 
 LONG_RUN_S = 20.0
 """Progress shows the time of a round that takes longer than this, because its cluster may have an outage."""

@@ -185,7 +185,7 @@ class Replay:
         run_once = partial(self._run_once, runner, attempts.reproduction)
         if self._options.attempts:
             yield from map(attempts.add, self._run_attempts(runner))
-            yield from attempts.run_original(run_once)
+            yield from attempts.run_confirmations(run_once)
         else:
             yield from attempts.run_all(run_once)
 

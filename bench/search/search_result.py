@@ -33,6 +33,7 @@ from bench.search.progress import CaseAttempt
 from bench.search.seeds import Ranges, count, difference, ranges_of, union
 from bench.search.selection import modifiers_of
 from bench.search.shrink import size
+from bench.search.sweeps import SweptSteps
 from bench.systems.spec import DEFAULT_SYSTEM
 from faults.errors import UserError
 from faults.kinds import KINDS
@@ -78,6 +79,8 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     """The rounds that have met their precondition in finished cases."""
     rounds_run: dict[str, tuple[int, float]] = {}
     """(Run count, total seconds) of each round in finished cases. After --resume, the least run rounds come first."""
+    swept: SweptSteps = msgspec.field(default_factory=SweptSteps)
+    """The steps of the sweeps in finished cases."""
 
     def __post_init__(self) -> None:
         ranges: tuple[Ranges, ...] = (self.seeds, self.done, self.unknown, self.violated)
@@ -123,6 +126,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         if missing:
             problem = f"no {listed(missing, 'or')} has hit a node in a finished case"
             return f"too little was tested: {problem}; {self.continuation_advice}"
+        rounds = tuple(spec for spec in rounds if not spec.is_sweep) or rounds  # One step is no whole round.
         enough = min(MIN_ROUNDS, (len(rounds) + 1) // 2)
         met = sum(spec.name in self.preconditions_met for spec in rounds)
         if met < enough:
@@ -210,12 +214,15 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
             self.failures[signature] = smallest
         self.faults_hit |= set(result.coverage.hit)
         self.preconditions_met |= {planned.name for planned in result.coverage.preconditions_met}
+        self.swept = self.swept.with_rounds(result.coverage.rounds, self.space.rounds)
+        sweeps = {spec.name for spec in self.space.sweeps}
         for ended in result.coverage.rounds:
             executions, seconds = self.rounds_run.get(ended.round.name, (0, 0.0))
             self.rounds_run[ended.round.name] = (executions + 1, seconds + ended.at_s - ended.since_s)
-            if ended.round.modifier:
-                executions, _ = self.rounds_run.get(ended.round.pair, (0, 0.0))
-                self.rounds_run[ended.round.pair] = (executions + 1, 0.0)
+            variation = str(ended.round) if ended.round.name in sweeps else ended.round.pair
+            if variation != ended.round.name:
+                executions, _ = self.rounds_run.get(variation, (0, 0.0))
+                self.rounds_run[variation] = (executions + 1, 0.0)
         self.done = union(self.done, seed)  # Last, so that Ctrl-C cannot leave a seed done without its violation.
         self.unknown = difference(self.unknown, self.done)
 

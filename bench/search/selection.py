@@ -41,6 +41,7 @@ class RoundSpec(NamedTuple):
     place: str
     minimum: int
     needs: tuple[str, ...]
+    is_sweep: bool = False
 
     @property
     def family(self) -> str:
@@ -111,7 +112,7 @@ def find_rounds(pattern: str, known: Mapping[str, Round]) -> list[Round]:
 
 def modifiers_of(spec: RoundSpec, names: Iterable[str]) -> list[str]:
     """Return the modifiers in `names` that suit this round, given where in a case it runs, such as first or last."""
-    return [name for name in names if spec.place in MODIFIERS[name].places]
+    return [name for name in names if spec.place in MODIFIERS[name].places and not spec.is_sweep]
 
 
 def fitting(rounds: Iterable[RoundSpec], size: int, without: Collection[str] = ()) -> list[RoundSpec]:

@@ -23,6 +23,7 @@ from bench.core.timeline import Overloaded
 from bench.core.verdict import Verdict
 from bench.runs.checking import OUTCOME
 from bench.runs.outcomes import FAILED_WAIT, STOPPED
+from bench.scenarios.rounds import SWEEPS
 from bench.scenarios.steps.calls import RETRIED
 from bench.scenarios.steps.from_rounds import candidate_steps, steps_without_load
 from bench.search.case_result import CaseResult
@@ -107,7 +108,8 @@ def has_faults(case: Case) -> bool:
 
 
 def has_several_rounds(case: Case) -> bool:
-    return isinstance(case.body, Rounds) and len(case.body.rounds) > 1
+    body = case.body
+    return isinstance(body, Rounds) and (len(body.rounds) > 1 or _is_whole_sweep(body.rounds[0]))
 
 
 def fallbacks(progress: ShrinkProgress) -> list[CaseResult]:
@@ -128,7 +130,7 @@ def fallbacks(progress: ShrinkProgress) -> list[CaseResult]:
 def _with_enough_rounds(failed: CaseResult) -> CaseResult:
     """If the case has a single round, return a copy that repeats it enough to catch an intermittent failure."""
     body = failed.case.body
-    if not isinstance(body, Rounds) or len(body.rounds) > 1:
+    if not isinstance(body, Rounds) or has_several_rounds(failed.case):
         return failed
     return dataclasses.replace(failed, case=failed.case.repeated(max(body.repeat, ROUNDS_PER_ATTEMPT)))
 
@@ -183,7 +185,12 @@ def size(case: Case) -> tuple[float, ...]:
     assert isinstance(body, Rounds)
     modifiers = sum(bool(planned.modifier) for planned in body.rounds)
     load = (body.load.writers, body.load.value_bytes)
-    return (has_faults(case), 1, len(body.rounds), modifiers, body.nodes, -len(body.left_out), *load)
+    whole_sweeps = sum(map(_is_whole_sweep, body.rounds))
+    return (has_faults(case), 1, whole_sweeps, len(body.rounds), modifiers, body.nodes, -len(body.left_out), *load)
+
+
+def _is_whole_sweep(planned: PlannedRound) -> bool:
+    return planned.name in SWEEPS and not planned.point
 
 
 def _load_alone(failed: CaseResult) -> Case:
@@ -220,13 +227,19 @@ def _reductions(failed: CaseResult) -> Iterator[Case]:
         yield from (case.with_body(steps=fewer) for fewer in reduced if fewer)
         return
     assert isinstance(body, Rounds)
+    if any(map(_is_whole_sweep, body.rounds)) and failed.coverage.rounds:
+        as_steps = failed.finished_run.executed_case(case)
+        yield from _fewer_rounds(failed, as_steps)
+        yield as_steps
+        return
     if len(body.rounds) > 1:
         yield from _fewer_rounds(failed, case)
         yield from _without_modifiers(case, body)
         return
     repeated = _with_enough_rounds(failed).case.with_violation(None)
     yield from _without_modifiers(repeated, body)
-    yield from _as_steps(failed, case, body)
+    if body.rounds[0].name not in SWEEPS:  # The recorded faults of a sweep would miss its syscall.
+        yield from _as_steps(failed, case, body)
     yield from _lighter_round(failed, repeated, body)
 
 
@@ -280,7 +293,7 @@ def _lighter_round(failed: CaseResult, case: Case, body: Rounds) -> Iterator[Cas
         if body.nodes > USUAL_NODES and not failed.finished_run.stored.manifest.system.definition.roles:
             yield case.with_body(nodes=USUAL_NODES)
         for kind in reversed(failed.wanted.signature.faults):
-            if kind not in body.left_out:
+            if kind not in body.left_out and body.rounds[0].name not in SWEEPS:
                 yield case.with_body(left_out=(*body.left_out, kind))
     if body.load != SMALL_LOAD:
         yield case.with_body(load=SMALL_LOAD)

@@ -95,7 +95,8 @@ class SearchSummary:
         met = self._decided.preconditions_met
         tried = {(planned.name, planned.point) for planned in met if planned.point}
         seen = {(ended.round.name, point) for ended in self.coverage.rounds for point in ended.points}
-        return len(tried), len(seen)
+        sweeps = {spec.name for spec in self._space.sweeps}
+        return sum(name not in sweeps for name, _ in tried), sum(name not in sweeps for name, _ in seen)
 
     def skip_reasons(self) -> dict[str, str]:
         """Return the skipped rounds, faults and checks by reason, as in {"kill, pause": "left out by --faults"}."""
@@ -236,6 +237,12 @@ def detection_phase(failure: CaseResult) -> str:
         return "the recovery phase"
     ended = round_of(failure.result, rounds)
     return ended.round.name if ended else ""
+
+
+def failed_step(failure: CaseResult) -> str:
+    """Return the `RoundEnded.step` of the sweep in which the violation was detected, or ""."""
+    ended = round_of(failure.result, failure.coverage.rounds)
+    return ended.step if ended else ""
 
 
 def _only_round(failure: CaseResult) -> str:

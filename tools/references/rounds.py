@@ -38,12 +38,12 @@ def page() -> str:
 
 
 def _topic(module: ModuleType) -> Iterator[str]:
-    file = module.__name__.rpartition(".")[2]
+    file = module.__name__.partition(".rounds.")[2].replace(".", "/")
     families: dict[str, list[Round]] = {}
     for declared in gather(module).values():
         families.setdefault(declared.family, []).append(declared)
     summary = markdown.summary(inspect.getdoc(module) or "")
-    yield f"## {file.replace('_', ' ').capitalize()}"
+    yield f"## {file.replace('_', ' ').replace('/', ': ').capitalize()}"
     yield markdown.wrap(f"{summary} See [{file}.py](../../bench/scenarios/rounds/{file}.py).")
     yield markdown.bullets(_family(variants, module) for variants in families.values())
 

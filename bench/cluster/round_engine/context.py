@@ -68,6 +68,25 @@ class CrashPoints:
     """The syscall patterns that the node has made during this round."""
 
 
+@dataclass
+class StepChain:
+    """The state that the steps of sweeps on one cluster pass on.
+
+    A step ends by repeating its activity. A next step of that activity does so anyway, so a chain takes half the time.
+    """
+
+    continues: bool = False
+    """Whether a step of the same activity follows the running one."""
+    node: str = ""
+    """The node on which the last step has left its repetition to the next, or ""."""
+    keys: tuple[str, ...] = ()
+    """The keys that the last step has written in that case."""
+    has_installed: bool = False
+    """Whether any step on this cluster has been seen to make its node install a snapshot."""
+    needs_long_log: bool = False
+    """Whether any has tried that in vain."""
+
+
 @converts_method_arguments
 class RoundContext:
     """A round's helper object: background load, seeded randomness, partitions and precondition tracking.
@@ -109,6 +128,9 @@ class RoundContext:
         self.failovers_s: list[float] = []
         self.file_syscalls: list[tuple[float, str, FileSyscall]] = []
         self.crash_points = CrashPoints(planned.point, tried)
+        self.chain = StepChain()
+        self.step = ""
+        self.listed_steps: tuple[str, ...] = ()
 
     @property
     def election_s(self) -> float:

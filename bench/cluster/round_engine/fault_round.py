@@ -43,6 +43,8 @@ class Round:
         """The function's name, which all of its variants share."""
         labels = [str(getattr(value, "__name__", value)) for value in arguments.values()]
         self.name = f"{self.family}[{'-'.join(labels)}]" if arguments else self.family
+        self.config_names: tuple[str, ...] = (self.name, self.family)
+        """The names by which `unsupported` in a system config rules the round out."""
         self.declared_needs = convert(_value_for(needs, arguments), Sequence[str], "needs", self.family)
         check_needs(self.family, self.declared_needs)
         self.needs: tuple[str, ...] = self.declared_needs
@@ -56,6 +58,10 @@ class Round:
         self.sources: str = _value_for(sources, arguments)
         self.weight: int = _value_for(weight, arguments)
         self.place = place
+
+    def describe(self, point: str) -> str:
+        """Return what a run of the round does, given its `PlannedRound.point`."""
+        return self.description
 
     def run(self, cluster: Cluster, context: RoundContext) -> None:
         if "context" in inspect.signature(self._function).parameters:

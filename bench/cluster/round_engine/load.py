@@ -228,6 +228,7 @@ class BackgroundClients:
         self.nodes = backend.state.with_clients(backend.nodes)
         self.timeout_s = backend.plan.settings.client_timeout_s
         self.all_serve = False
+        self.is_resting = False
 
     # Starting and stopping
 
@@ -254,6 +255,11 @@ class BackgroundClients:
         finally:
             self._mix = previous
             self._apply_mix()
+
+    def set_resting(self, is_resting: bool) -> None:
+        """Stop all background clients, or start them again. Unlike `mixed`, this can span several rounds."""
+        self.is_resting = is_resting
+        self._apply_mix()
 
     def adapt_timeout(self) -> None:
         """Derive the high-rate clients' request timeout from the recent write latency, and start them with it.
@@ -284,7 +290,7 @@ class BackgroundClients:
 
     def _groups(self) -> Iterator[_Group]:
         """Yield the client groups that should run now: each node's writers and readers, and those that switch nodes."""
-        if not self._backend.supports("workload"):
+        if self.is_resting or not self._backend.supports("workload"):
             return
         can_read = self.workload.read is not None
         writable = tuple(node for node in self.nodes if node not in self._mix.read_only or not can_read)

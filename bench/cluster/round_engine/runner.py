@@ -3,11 +3,12 @@
     start the load -> for each round: run, heal, wait for service and views, compare
                    -> recovery phase -> restart all nodes -> recovery phase
 
-The checks also run meanwhile (`bench.cluster.backend.fail_fast`).
+The load rests during consecutive steps of sweeps, each of which heals and compares by itself. The checks also run
+meanwhile (`bench.cluster.backend.fail_fast`).
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import partial
 
@@ -20,10 +21,11 @@ from bench.cluster.other_workloads import recover_all_workloads
 from bench.cluster.recovery.convergence import differing_views
 from bench.cluster.recovery.phase import RecoveryPhase
 from bench.cluster.round_engine.cluster import RoundCluster
-from bench.cluster.round_engine.context import RoundContext
+from bench.cluster.round_engine.context import RoundContext, StepChain
 from bench.cluster.round_engine.fault_round import Round
 from bench.cluster.round_engine.load import BackgroundClients
 from bench.cluster.round_engine.modifiers import MODIFIERS
+from bench.cluster.round_engine.sweep import MAX_ATTEMPTS, Sweep, has_tried_step
 from bench.core.case import LoadSize, PlannedRound, Rounds
 from bench.core.errors import (
     FailFastError,
@@ -70,6 +72,9 @@ class RoundRunner:
         """`CrashPoints.tried`, by the name of the round."""
         self._stops_at_violation = False
         """`RoundEnded.stopped_at_violation` of the current round, if it were to end now."""
+        self._chain = StepChain()
+        self._ended: RoundEnded | None = None
+        """The record of the last round."""
         self.why_not_serving = ""
         """Why the cluster can run no further round, or ""."""
         if self._backend.state.is_forming:  # The first round starts the nodes.
@@ -114,7 +119,7 @@ class RoundRunner:
         """Run the rounds that `body` plans, and then the recovery phase. `rounds` has their definitions, by name."""
         why_stop = ""
         why_skipped = ""
-        for planned in self._plan_rounds(body):
+        for planned in self._with_whole_sweeps(self._plan_rounds(body), rounds):
             if why_stop:
                 why_skipped = why_stop
                 break
@@ -126,9 +131,36 @@ class RoundRunner:
             why_stop = self.why_not_serving
             if self._verdict and (self._should_stop(bool(problem)) or body.repeat > 1):
                 why_stop = f"the run was already {self._verdict}"
+        self._resume_load()
         self._cluster.injector.outside_changes.refuse()
         self._fail_fast.check()
         self._end_case(why_skipped)
+
+    def _with_whole_sweeps(self, plan: Iterable[PlannedRound], rounds: Mapping[str, Round]) -> Iterator[PlannedRound]:
+        """Yield the planned rounds. For a sweep without a point, yield its first step and then those that it lists."""
+        for planned in plan:
+            sweep = rounds[planned.name]
+            if planned.point or not isinstance(sweep, Sweep):
+                yield planned
+                continue
+            steps = [sweep.first_step]
+            for step in steps:  # The first step adds the others.
+                for _ in range(MAX_ATTEMPTS):
+                    yield replace(planned, point=step)
+                    assert self._ended is not None
+                    listed = sweep.steps(self._ended.points) if step == sweep.first_step else [step]
+                    steps += [other for other in listed if other not in steps]
+                    if has_tried_step(self._ended) or (self._ended.points and step not in listed):
+                        break
+
+    def _rest_load(self) -> None:
+        if not self._clients.is_resting:
+            self._clients.set_resting(True)
+            self._cluster.wait(self._clients.timeout_s)  # For the last requests.
+
+    def _resume_load(self) -> None:
+        if self._clients.is_resting:
+            self._clients.set_resting(False)
 
     @property
     def _verdict(self) -> Verdict | None:
@@ -189,18 +221,25 @@ class RoundRunner:
         cluster = self._cluster
         starts_nodes = self._backend.state.is_forming
         context = RoundContext(cluster, planned, round_.declared_needs, self._tried_points[planned.name])
+        context.chain = self._chain
         cluster.annotate(f"the round `{planned.pair}` begins")
         problem = STOPPED_AT_VIOLATION
         self._stops_at_violation = True
         self._fail_fast.open_round = lambda: self._end_record(context, problem)
         try:
             with self._backend.processes.supervised():
+                if isinstance(round_, Sweep):
+                    self._rest_load()
+                else:
+                    self._resume_load()
                 problem = self._run_with_modifier(round_, context)
                 if problem:  # A wait that has timed out may have proven an outage.
                     self._fail_fast.check()
-                is_short = self._shortens_heal_wait(bool(problem))
-                with cluster.injector.outside_changes.refused():
-                    self._heal_and_wait(planned.name, context.began_s, is_short=is_short)
+                if problem or cluster.injector.active() or not isinstance(round_, Sweep):
+                    self._resume_load()
+                    is_short = self._shortens_heal_wait(bool(problem))
+                    with cluster.injector.outside_changes.refused():
+                        self._heal_and_wait(planned.name, context.began_s, is_short=is_short)
         except FailFastError:
             self._backend.timeline.record(self._end_record(context, problem))
             raise
@@ -209,7 +248,8 @@ class RoundRunner:
             raise
         finally:
             self._fail_fast.open_round = None
-        self._backend.timeline.record(self._end_record(context, problem))
+        self._ended = self._end_record(context, problem)
+        self._backend.timeline.record(self._ended)
         if starts_nodes and not self.why_not_serving:
             self._warm_up()
         return problem
@@ -257,12 +297,13 @@ class RoundRunner:
             since_s=context.began_s,
             round=replace(context.planned, point=context.crash_points.chosen),
             missed=problem,
-            points=tuple(sorted(context.crash_points.seen)),
+            points=context.listed_steps or tuple(sorted(context.crash_points.seen)),
             observations=tuple(context.observations.items()),
             needs=tuple(sorted(context.needs)),
             has_stand_in=context.has_stand_in,
             failovers_s=tuple(context.failovers_s),
             stopped_at_violation=self._stops_at_violation,
+            step=context.step,
         )
 
     def _heal_and_wait(self, name: str, began_s: float, *, is_short: bool) -> None:

@@ -29,7 +29,7 @@ from bench.runs.store import CASE, SMALLEST
 from bench.search.explore import Search
 from bench.search.seeds import count, format_ranges
 from bench.search.shrinker import advice_if_rare, as_test_hint
-from bench.search.summary import STAND_IN, RoundRow, SearchSummary, detection_phase
+from bench.search.summary import STAND_IN, RoundRow, SearchSummary, detection_phase, failed_step
 from faults.phrases import counted
 
 MAX_UNDECIDED_SHOWN = 2
@@ -94,6 +94,8 @@ class _Finding:
         """Return the failed check's result, with a note on how many cases had it and in which round."""
         cases = count(self.seeds)
         where = detection_phase(self.failure) if names_round else ""
+        if where and (step := failed_step(self.failure)):
+            where += f": {step}"
         notes = list(self.failure.result.notes)
         if cases > 1:
             example = f", this one in {where}" if where else ""
@@ -138,6 +140,7 @@ class _Finding:
             "report": self.report,
             "replay": self.replay_command(),
             "round": detection_phase(self.failure),
+            "step": failed_step(self.failure),
             "seconds": round(self._search.totals.found_s.get(self.signature, 0), 1),
         }
 
@@ -239,6 +242,7 @@ class SearchReport:
             yield f"no case ran now: this is the stored result of {cases}; to search again, leave out --resume"
             yield from self._result.describe_ignored()
             yield self._covered()
+            yield from self._swept()
             return
         yield self._cases_and_rounds()
         yield from self._result.describe_ignored()
@@ -254,6 +258,7 @@ class SearchReport:
         if self._search.totals.interrupted and not (self._search.totals.executed or self._search.done_earlier):
             return  # Every figure would be 0.
         yield self._covered()
+        yield from self._swept()
         if stand_ins := sum(row.has_stand_in for row in self._summary.rounds):
             yield f"{STAND_IN} in {counted(stand_ins, 'kind')} of round, because the system config cannot identify it"
         operations = f"{counted(coverage.acknowledged, 'operation')} acknowledged"
@@ -278,6 +283,16 @@ class SearchReport:
         if pairs:
             covered += f"; {pairs_tried} of {pairs} combinations of a round and a modifier (an extra fault or load)"
         return covered
+
+    def _swept(self) -> Iterator[str]:
+        """Yield a line with the tried steps of each activity, unless no sweep has begun."""
+        counts = self._result.swept.count(self._search.space.sweeps)
+        if any(known for _, known in counts.values()):
+            parts = (
+                f"{family.removeprefix('sweep_')} {f'{tried} of {known}' if known else 'none'}"
+                for family, (tried, known) in counts.items()
+            )
+            yield f"steps tried by the sweeps: {', '.join(parts)}"
 
     def _cases_and_rounds(self) -> str:
         """Return a line that counts the search's cases by outcome, and the rounds that met their precondition.
@@ -379,6 +394,10 @@ class SearchReport:
             "verified_writes": coverage.verified_writes,
             "points_tried": points_tried,
             "points_seen": points_seen,
+            "sweeps": [
+                {"sweep": family, "steps_tried": tried, "steps": known}
+                for family, (tried, known) in self._result.swept.count(self._search.space.sweeps).items()
+            ],
             "pairs_tried": pairs_tried,
             "pairs": pairs,
             "longest_outage": coverage.longest_outage,

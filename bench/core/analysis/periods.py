@@ -243,6 +243,8 @@ def likely_round(result: CheckResult, rounds: Iterable[RoundEnded]) -> RoundEnde
         return None
     if result.verdict is not Verdict.INVALID or result.anomaly is Anomaly.STALE_READ:
         return begun[-1]
+    if begun[-1].step and appeared_s <= begun[-1].at_s:  # The step of a sweep before it has read its own keys.
+        return begun[-1]
     caused_s = last_correct_s(result, appeared_s)
     for suspect, following in itertools.pairwise(_suspects(begun, appeared_s)):
         if suspect.since_s <= caused_s <= suspect.at_s:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import Iterable, Sized
 from functools import partial
 from itertools import islice
@@ -13,7 +14,7 @@ import pytest
 from bench.core.capabilities import NOT_LIVE
 from bench.core.case import Case, Rounds
 from bench.core.verdict import Verdict
-from bench.scenarios.rounds import ROUNDS
+from bench.scenarios.rounds import ROUNDS, SWEEPS
 from bench.search.capacity import OVERLOADED, WINDOW_S, ClusterCount, busy_share, most_clusters
 from bench.search.cases import SearchSpace
 from bench.search.context import CaseEvent, SearchContext
@@ -21,6 +22,7 @@ from bench.search.order import Order
 from bench.search.search_result import BASIC_FAULTS, SearchResult
 from bench.search.seeds import ranges_of
 from bench.search.selection import FAULT_NAMES, faults_left_out, faults_of, select_rounds
+from bench.search.sweeps import Slices, SweptSteps
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from faults.host import host
@@ -68,6 +70,39 @@ def test_the_seed_decides_the_rounds_and_their_order() -> None:
     )
 
 
+@pytest.mark.parametrize(
+    ("unsupported", "left_out"),
+    [
+        ("replaced_member", {"sweep_install_as_new_member"}),
+        (
+            "kill_while_starting",
+            {f"sweep_start_after_{stop}" for stop in ("kill", "power_loss", "shutdown")}
+            | {"sweep_install_after_election", "sweep_install_as_new_member"},
+        ),
+        ("shutdown", {"sweep_shutdown", "sweep_start_after_shutdown"}),
+        ("sweep_append", {"sweep_append"}),
+        ("sweeps", {sweep.family for sweep in SWEEPS.values()}),
+    ],
+)
+def test_what_is_unsupported_rules_out_the_sweeps_that_do_it(
+    unsupported: str, left_out: set[str], tmp_path: Path
+) -> None:
+    (file := tmp_path / "system.toml").write_text(f'extends = "etcd"\nunsupported = ["{unsupported}"]')
+    families = {spec.family for spec in space_of().sweeps}
+    assert families - {spec.family for spec in space_of(str(file)).sweeps} == left_out
+
+
+@pytest.mark.parametrize(
+    ("variant", "fault"), [("kill_while_serving[power_loss]", "power_loss"), ("failed_fsync[follower]", "failed_fsync")]
+)
+def test_an_unsupported_variant_rules_out_only_the_sweeps_with_its_fault(
+    variant: str, fault: str, tmp_path: Path
+) -> None:
+    (file := tmp_path / "system.toml").write_text(f'extends = "etcd"\nunsupported = ["{variant}"]')
+    left = {spec.name for spec in space_of(str(file)).sweeps}
+    assert {name for name in SWEEPS if name.startswith("sweep_snapshot[")} - left == {f"sweep_snapshot[{fault}]"}
+
+
 def test_only_the_smallest_clusters_have_a_disk_that_can_fill_up() -> None:
     bodies = [rounds_of(space_of().case_of(seed)) for seed in range(28)]
     can_fill = [body for body in bodies if any("full_disk" in ROUNDS[planned.name].needs for planned in body.rounds)]
@@ -83,7 +118,7 @@ def searched(space: SearchSpace, first_seed: int, cases: int = 7) -> list[list[s
         body = space.case_of(seed).body
         assert isinstance(body, Rounds)
         names: list[str] = []
-        for planned in search.order(body, seed, partial(has_time, names), search.executions):
+        for planned in search.order(body, seed, partial(has_time, names), search.executions, tuple):
             search.events.append(CaseEvent(seed, planned.name))
             names.append(planned.name)
         executed.append(names)
@@ -99,6 +134,7 @@ def test_a_short_search_runs_every_family_that_applies(first_seed: int) -> None:
     space = space_of()
     executed = {ROUNDS[name].family for case in searched(space, first_seed, cases=8) for name in case}
     applicable = {known.family for known in ROUNDS.values() if known.weight and space.without.isdisjoint(known.needs)}
+    applicable -= {sweep.family for sweep in SWEEPS.values()}  # They run in slices between these.
     assert executed == applicable - {"forgotten_connections"}  # etcd's system config lists it as unsupported.
 
 
@@ -132,7 +168,7 @@ def test_a_slow_round_is_run_less_often() -> None:
     body = space.case_of(0).body
     assert isinstance(body, Rounds)
     names = []
-    for planned in islice(search.order(body, 0, lambda: True, search.executions), 10):
+    for planned in islice(search.order(body, 0, lambda: True, search.executions, tuple), 10):
         search.events.append(CaseEvent(0, planned.name))
         names.append(planned.name)
     assert names == ["failed_fsync[follower]"] * 10
@@ -352,7 +388,10 @@ def test_every_round_runs_alone_if_it_is_named(monkeypatch: pytest.MonkeyPatch) 
     etcd = SearchSpace(system=SystemSpec.parse("etcd"))
     for name in ROUNDS:
         space = etcd.with_rounds(select_rounds([name], ROUNDS), named=[name])
-        order = Order(space.rounds)(rounds_of(space.case_of(0)), 0, lambda: False, dict)
+        body = rounds_of(space.case_of(0))
+        order = Order(space.rounds)(
+            body, 0, lambda: False, dict, Slices(space.rounds, body, dict, SweptSteps, math.inf)
+        )
         assert [planned.name for planned in order] == [name]
 
 

@@ -88,6 +88,13 @@ def test_a_modifier_stays_only_if_it_is_needed(needed: str, shrink: Shrink) -> N
     assert rounds_of(smallest.case).rounds == (PlannedRound("c", modifier=needed),)
 
 
+def test_a_sweep_shrinks_to_one_step_with_all_its_faults(shrink: Shrink) -> None:
+    steps_of_sweep = tuple(PlannedRound("sweep_append[full_disk]", point=f"sync log #{number}") for number in (1, 2, 3))
+    smallest = shrink(Case(body=Rounds(rounds=steps_of_sweep)), lambda case: steps_of_sweep[1] in case.body.entries)
+    assert rounds_of(smallest.case).rounds == (steps_of_sweep[1],)
+    assert not rounds_of(smallest.case).left_out
+
+
 def test_a_failure_that_needs_two_rounds_keeps_both(shrink: Shrink) -> None:
     smallest = shrink(Case(body=Rounds(rounds=PLANNED)), lambda case: {*case.body.entries} >= {*PLANNED[-2:]})
     assert {*PLANNED[-2:]} <= {*smallest.case.body.entries} < {*PLANNED}

@@ -244,7 +244,7 @@ class FourRounds(CaseRunner):
         assert self.search is not None
         assert isinstance(case.body, Rounds)
         executed = []
-        for planned in islice(self.search.order(case.body, 0, lambda: True, self.search.executions), 4):
+        for planned in islice(self.search.order(case.body, 0, lambda: True, self.search.executions, tuple), 4):
             self.search.events.append(CaseEvent(case.seed, planned.name))
             executed.append(RoundEnded(3, 0, planned))
         return CaseResult.of(case, Run(self.runs, (PASSED,), 1, None, Coverage(rounds=tuple(executed))))
@@ -281,7 +281,7 @@ class FirstRoundFails(CaseRunner):
     def run(self, case: Case, on_stored: object = None) -> CaseResult:
         assert self.search is not None
         assert isinstance(case.body, Rounds)
-        order = self.search.order(case.body, case.seed, lambda: True, self.search.executions)
+        order = self.search.order(case.body, case.seed, lambda: True, self.search.executions, tuple)
         planned = next(planned for planned in order if ROUNDS[planned.name].place == "any")
         result = PASSED
         if case.seed == 0:

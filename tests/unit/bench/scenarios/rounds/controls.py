@@ -12,7 +12,7 @@ from bench.core.verdict import Visibility
 from bench.runs.result import Run
 from bench.runs.runner import open_run
 from bench.runs.specs import prepare_case
-from bench.scenarios.rounds import ROUNDS
+from bench.scenarios.rounds import ROUNDS, SWEEPS
 from tests.round_orders import planned_round
 from tools.fuzz_node.invariants import Invariants
 
@@ -29,7 +29,9 @@ SETTINGS = Settings(
 COMPACTING = replace(
     SETTINGS, node=replace(SETTINGS.node, snapshot_threshold=50, trailing_logs=20, snapshot_interval_s=0.3)
 )
-SIMULATED = [name for name, it in ROUNDS.items() if {*NOT_SIMULATED, "perform"}.isdisjoint(it.needs)]
+SIMULATED = [
+    name for name, it in ROUNDS.items() if {*NOT_SIMULATED, "perform"}.isdisjoint(it.needs) and name not in SWEEPS
+]
 IDLE = Path(__file__).with_name("idle.py")
 
 

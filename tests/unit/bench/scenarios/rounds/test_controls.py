@@ -39,6 +39,15 @@ def test_the_round_meets_its_precondition_on_the_correct_node(name: str, nodes: 
             assert bool(result.unmet_precondition) == (name == "late_vote"), result  # Pre-vote prevents its state.
 
 
+@pytest.mark.parametrize("nodes", long_except({3}, SIZES))
+@pytest.mark.usefixtures("invariants", "few_reads")
+def test_a_sweep_without_a_point_tries_each_of_its_steps_once(nodes: int, tmp_path: Path) -> None:
+    run = run_once("sweep_snapshot_contents", Control(None, nodes, COMPACTING, Visibility.TRACES), nodes, tmp_path)
+    assert run.verdict is Verdict.VALID, run.decisive.reason
+    assert tuple(planned.point for planned in run.coverage.preconditions_met) == run.coverage.rounds[0].points
+    assert {"join", "leave", "election", "delete"} < set(run.coverage.rounds[0].points)
+
+
 def test_a_snapshot_that_the_lagging_node_takes_itself_does_not_count(tmp_path: Path) -> None:
     long_log = replace(COMPACTING, node=replace(COMPACTING.node, trailing_logs=100_000))
     run = run_once("overtaking_snapshots", Control(None, settings=long_log), 0, tmp_path)
