@@ -17,6 +17,7 @@ from faults.processes import wall_clock
 from tests import members
 from tests.live.clusters import TOYS
 from tests.live.search import connection_controls as connections
+from tests.live.search import sweep_controls as sweeps
 from tests.live.toys.raft import BUGS
 from tests.marks import long_except
 from tests.round_orders import as_listed, planned_round
@@ -135,6 +136,7 @@ def test_a_search_ends_a_case_at_the_outage_that_makes_a_round_time_out(tmp_path
 
 def test_every_family_of_rounds_has_a_control() -> None:
     controlled = (*CONTROLS, *connections.CONTROLS, *simulated.CONTROLS, *snapshot_bugs.CONTROLS, *members.CONTROLS)
+    controlled += tuple(control.sweep for control in sweeps.CONTROLS.values())
     assert {ROUNDS[planned_round(name).name].family for name in controlled} == {ROUNDS[name].family for name in ROUNDS}
 
 

@@ -499,6 +499,16 @@ def listen(address: str, respond: Callable[[Any], Json | None]) -> None:
     threading.Thread(target=Server(split(address), Handler).serve_forever, daemon=True).start()
 
 
+def run(node: Node, client: str, until: Callable[[], bool] = lambda: False) -> None:
+    listen(node.name, node.receive)
+    listen(client, node.serve)
+    for link in node.outboxes.items():
+        threading.Thread(target=deliver, args=link, daemon=True).start()
+    while not until():
+        time.sleep(TICK_S)
+        node.tick()
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     for name in ("client", "peer", "peers", "data", "version", "pre_votes", "forwards"):
@@ -508,13 +518,7 @@ def main() -> None:
     disk = Storage(Path(options.data), options.bug, options.version)
     peers = options.peers.split(",")
     node = Node(options.peer, peers, disk, pre_votes=options.pre_votes == "yes", forwards=options.forwards == "yes")
-    listen(options.peer, node.receive)
-    listen(options.client, node.serve)
-    for link in node.outboxes.items():
-        threading.Thread(target=deliver, args=link, daemon=True).start()
-    while True:
-        time.sleep(TICK_S)
-        node.tick()
+    run(node, options.client)
 
 
 if __name__ == "__main__":
