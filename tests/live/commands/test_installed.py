@@ -13,7 +13,7 @@ import pytest
 from bench.backends.live.waiting import wait_until
 from bench.runs.manifest import code_digest
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
-from bench.scenarios.rounds import ROUNDS
+from bench.scenarios.rounds import ROUNDS, SWEEPS
 from tests.docs import ROOT, write_files
 from tests.live.clusters import find_by_env
 from tools.wheel import write_package
@@ -115,10 +115,10 @@ def test_a_project_may_have_modules_named_like_the_packages_of_the_checkout(tmp_
 
 def test_copies_of_the_built_in_rounds_load_in_a_project(tmp_path: Path) -> None:
     write_package(tmp_path / "site")
-    internal = shutil.ignore_patterns("__*", "measuring.py", "random_faults.py")
+    internal = shutil.ignore_patterns("__*", "measuring.py", "random_faults.py", "sweeps")
     shutil.copytree(ROOT / "bench/scenarios/rounds", tmp_path / "rounds", ignore=internal)
     done = run(tmp_path, tmp_path / "site", "-c", LOADS_ROUNDS)
-    expected = {name for name, declared in ROUNDS.items() if declared.family != "overlapping_faults"}
+    expected = {name for name, declared in ROUNDS.items() if declared.family != "overlapping_faults"} - SWEEPS.keys()
     assert set(done.stdout.splitlines()) == expected, done.stderr
 
 

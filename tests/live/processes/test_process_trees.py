@@ -16,7 +16,7 @@ import pytest
 
 from bench.backends.live.bypasses import Bypasses
 from bench.backends.live.waiting import wait_until
-from bench.core.timeline import ShutDown, select
+from bench.core.timeline import Killed, ShutDown, Stopped, select
 from bench.systems.spec import SystemSpec
 from faults.kinds import Kill, Shutdown
 from faults.links import Address, Link, Route
@@ -201,16 +201,31 @@ def test_kill_during_fsync_ends_all_processes(workdir: Path, toxiproxy: Path, ho
         assert completed == log.stat().st_size - 1, "the last fsync was reported as done"
 
 
+SYNCS_AT_EXIT = "trap 'sleep 0.2; sync $1/log; exit' TERM; : > $1/log; sleep 99 & echo up; wait"
+
+
 @pytest.mark.usefixtures("interceptor")
 def test_breakpoint_does_not_make_a_graceful_stop_hang(workdir: Path, toxiproxy: Path) -> None:
-    (workdir / "start.sh").write_text("trap 'sleep 0.2; sync $1/log; exit' TERM; : > $1/log; sleep 99 & echo up; wait")
+    (workdir / "start.sh").write_text(SYNCS_AT_EXIT)
+    with (
+        unopened(plan(1, system=str(SystemSpec.of_command("sh start.sh {data}", "up"))), workdir, toxiproxy) as cluster,
+        cluster,
+    ):
+        with cluster.watch_files(lambda _, call: call.kind == "sync"):
+            cluster.begin(Shutdown("n1"))
+        assert [stop.forced for stop in select(cluster.timeline, ShutDown)] == [False]
+
+
+@pytest.mark.usefixtures("interceptor")
+def test_a_trigger_kills_a_node_in_the_middle_of_its_graceful_stop(workdir: Path, toxiproxy: Path) -> None:
+    (workdir / "start.sh").write_text(SYNCS_AT_EXIT)
     with (
         unopened(plan(1, system=str(SystemSpec.of_command("sh start.sh {data}", "up"))), workdir, toxiproxy) as cluster,
         cluster,
     ):
         cluster.begin(Kill("n1", during_fsync=True))
         cluster.begin(Shutdown("n1"))
-        assert [stop.forced for stop in select(cluster.timeline, ShutDown)] == [False]
+        assert [type(stop) for stop in select(cluster.timeline, Stopped)] == [Killed]
 
 
 @pytest.mark.usefixtures("interceptor")

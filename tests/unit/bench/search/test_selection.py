@@ -392,7 +392,7 @@ def test_every_round_runs_alone_if_it_is_named(monkeypatch: pytest.MonkeyPatch) 
         order = Order(space.rounds)(
             body, 0, lambda: False, dict, Slices(space.rounds, body, dict, SweptSteps, math.inf)
         )
-        assert [planned.name for planned in order] == [name]
+        assert {planned.name for planned in order} == {name}
 
 
 @pytest.mark.parametrize(("busy", "is_overloaded"), [(0.8, False), (1.0, True)])
