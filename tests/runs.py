@@ -11,7 +11,7 @@ from bench.runs.manifest import RunKind
 from bench.runs.result import Run
 from bench.runs.runner import OnFailure, open_run, run_case
 from bench.runs.specs import Requirements, spec_of
-from bench.scenarios.rounds import ROUNDS
+from bench.scenarios.rounds import ROUNDS, SWEEPS
 from bench.systems.spec import SystemSpec
 from bench.workloads import default_workload
 
@@ -55,12 +55,16 @@ def marker_of(test: Callable[..., None]) -> dict[str, Any]:
 def run_round(
     name: str, runs: Path, *, backend: str = "live", system: str = "konsul", profile: str = "low-latency"
 ) -> Run:
-    """Run a case with one built-in round, and with further seeds while the round does not complete."""
+    """Run a case with one built-in round, and with further seeds while the round does not complete.
+
+    Of a sweep, only the first step runs.
+    """
+    point = SWEEPS[name].first_step if name in SWEEPS else ""
     definition = SystemSpec.parse(system).definition
     nodes = len(definition.roles) or max(3, ROUNDS[name].minimum, definition.nodes)
     settings = definition.effective_settings(ROUND_SETTINGS, profile=profile)
     for seed in range(ROUND_ATTEMPTS):
-        body = Rounds(nodes=nodes, rounds=(PlannedRound(name, seed),))
+        body = Rounds(nodes=nodes, rounds=(PlannedRound(name, seed, point),))
         case = Case(system=system, seed=seed, settings=settings, workload=default_workload(definition).name, body=body)
         run = run_case(case, runs=runs, backend=backend, name=name)
         missed = [ended.missed for ended in run.coverage.rounds if ended.missed]
