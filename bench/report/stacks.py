@@ -69,17 +69,18 @@ def _functions(stacks: Iterable[Stack]) -> set[str]:
 
 
 def _by_relevance(counts: dict[Place, dict[str, int]]) -> list[Place]:
-    """Sort stacks for display: the stack with the most threads, then one per innermost function, then the rest.
+    """Sort stacks for display: the one with the most threads, then one per innermost function and call, then the rest.
 
-    A large group of threads is usually blocked by a single other thread, such as the holder of a lock.
+    A large group of threads is usually blocked by a single other thread, such as the holder of a lock. That can be in
+    the same function, and differ only in what it has called.
     """
     by_threads = sorted(counts, key=lambda place: -sum(counts[place].values()))
     callers = {function_of(frame) for frames, _ in counts for frame in frames[1:]}
     others = sorted(by_threads[1:], key=lambda place: (function_of(place[0][0]) in callers, -len(counts[place])))
-    first_of_function: dict[str, Place] = {}
+    first_of_function: dict[tuple[str, str], Place] = {}
     for place in (*by_threads[:1], *others):
-        frames, _ = place
-        first_of_function.setdefault(function_of(frames[0]), place)
+        frames, inside = place
+        first_of_function.setdefault((function_of(frames[0]), inside), place)
     return list(dict.fromkeys([*first_of_function.values(), *by_threads]))
 
 

@@ -40,6 +40,12 @@ def test_the_holder_of_a_lock_is_not_crowded_out_by_those_that_wait() -> None:
     assert "1 thread on n1: dial (peer.go:3), in net.Dial" in lines(OUTAGE, stuck(30, "n1", *waiting, holder))
 
 
+def test_the_holder_of_a_lock_is_shown_if_the_others_wait_in_the_same_function() -> None:
+    waiting = [Stack(("put (kv.go:5)", f"caller{number}"), "sync.Lock", 9) for number in range(9)]
+    holder = Stack(("put (kv.go:6)",), "net.Dial", 1)
+    assert "1 thread on n1: put (kv.go:6), in net.Dial" in lines(OUTAGE, stuck(30, "n1", *waiting, holder))
+
+
 def test_a_single_thread_that_all_nodes_share_comes_before_the_smaller_crowds() -> None:
     crowds = [Stack((f"wait{number} (kv.go:5)",), "sync.Lock", 9) for number in range(9)]
     cause = Stack(("stop (loop.go:3)",), "chanrecv", 1)
