@@ -1,17 +1,20 @@
 """The state and events that a search shares with a running case, and the rules for when that case ends."""
 
 import math
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
 from bench.cluster.cluster import Cluster
+from bench.cluster.round_engine.cluster import LONG_WAIT_S
+from bench.cluster.round_engine.context import RoundContext
 from bench.cluster.round_engine.fault_round import Round
 from bench.cluster.round_engine.runner import STOPPED_AT_VIOLATION, RoundRunner
 from bench.cluster.round_engine.sweep import Sweep
 from bench.core.case import LoadSize, PlannedRound, Rounds
+from bench.core.coverage import RoundResult
 from bench.core.errors import WaitTimeoutError
 from bench.core.evidence import Evidence
 from bench.core.timeline import Overloaded, RoundEnded, RoundsPlanned, StopCause, select
@@ -20,6 +23,9 @@ from bench.core.violation import finding_of, is_covered
 from bench.core.workload import Workload
 from bench.report.brief import early_brief
 from bench.runs.specs import LIMIT_S, RunSpec
+from bench.search.budget import Budget
+from bench.search.memory import Memory
+from bench.search.order import Order
 from bench.search.selection import OPENING_ROUNDS, RoundSpec
 from bench.search.sweeps import Executions, Slices, SweptSteps
 from faults.unpatched import time
@@ -58,8 +64,10 @@ class CaseEvent(NamedTuple):
     """The rounds up to that violation, so that it can be replayed even if the case never ends."""
     is_known: bool = False
     """Whether the search already has the violation behind `verdict`, from this case or another."""
-    step: RoundEnded | None = None
-    """The run of a sweep that has just ended."""
+    ended: RoundEnded | None = None
+    """The round or the step of a sweep that has just ended."""
+    too_long: str = ""
+    """The name of a round that was due, but did not fit into the time."""
     attempt: str = ""
     """An ID that distinguishes the runs of one seed on Dask."""
     explanation: str = ""
@@ -82,22 +90,11 @@ def with_events(earlier: Executions, events: Iterable[CaseEvent]) -> Executions:
     return executions
 
 
-RoundOrder = Callable[
-    [Rounds, int, Callable[[], bool], Callable[[], Executions], Callable[[], Iterable[PlannedRound]]],
-    Iterator[PlannedRound],
-]
-"""Chooses a case's rounds, each after the previous one has ended.
-
-It receives the body, the seed, a predicate for whether another round fits, `SearchContext.executions`, and the case's
-`Slices`.
-"""
-
-
 @dataclass(frozen=True)
 class SearchContext:
     """A search's deadline, its order of rounds, and what its other cases have run."""
 
-    order: RoundOrder
+    order: Order
     ends_at: float = math.inf
     """The time after which only a case's first round begins, in seconds since the epoch."""
     points: tuple[tuple[str, str], ...] = ()
@@ -114,6 +111,8 @@ class SearchContext:
     """The rounds of the search, among which `Slices` finds the sweeps."""
     swept_earlier: SweptSteps = field(default_factory=SweptSteps)
     """The steps of sweeps in `events[:position]`, and from before --resume."""
+    timed_earlier: Memory = field(default_factory=Memory)
+    """The durations of the rounds in `events[:position]`, and in earlier searches."""
 
     def round_runner(self, cluster: Cluster, workload: Workload, size: LoadSize) -> RoundRunner:
         return SearchRoundRunner(cluster, workload, size, self)
@@ -151,8 +150,18 @@ class SearchContext:
         return with_events(self.earlier, self.events[self.position :])
 
     def swept(self) -> SweptSteps:
-        steps = (event.step for event in self.events[self.position :] if event.step)
-        return self.swept_earlier.with_rounds(steps, self.rounds)
+        return self.swept_earlier.with_rounds(self._ended_rounds(), self.rounds)
+
+    def budget(self, recovery_s: float = 0.0) -> Budget:
+        """Return the time that is left for the rounds of a case whose recovery phase takes `recovery_s`."""
+        return Budget(self.ends_at, recovery_s, self.timed_earlier.with_rounds(map(RoundResult, self._ended_rounds())))
+
+    def slices(self, body: Rounds, recovery_s: float = 0.0) -> Slices:
+        budget = partial(self.budget, recovery_s)
+        return Slices(self.rounds, body, self.executions, self.swept, budget, self.order.memory)
+
+    def _ended_rounds(self) -> list[RoundEnded]:
+        return [event.ended for event in self.events[self.position :] if event.ended]
 
 
 class SearchRoundRunner(RoundRunner):
@@ -166,6 +175,8 @@ class SearchRoundRunner(RoundRunner):
         """The name of the running round."""
         self._charged_until_s = 0.0
         """The time up to which the search has received that round's duration."""
+        self._may_give_up = False
+        """Whether a long wait may end the running round after the search's limit."""
         super().__init__(cluster, workload, size)
 
     def run(self, planned: PlannedRound, round_: Round) -> str:
@@ -185,8 +196,7 @@ class SearchRoundRunner(RoundRunner):
         # A finding already incurs a time penalty. Adding the outage's duration would starve the round.
         has_met_outage = bool(missed) and self._verdict is Verdict.OUTAGE
         self._charge(until_s=since_s if has_met_outage else self._cluster.now_s)
-        if is_step:
-            self._search.events.append(CaseEvent(self._backend.plan.seed, planned.name, seconds=0.0, step=self._ended))
+        self._search.events.append(CaseEvent(self._backend.plan.seed, planned.name, seconds=0.0, ended=self._ended))
         return missed
 
     def _charge(self, until_s: float) -> None:
@@ -201,6 +211,7 @@ class SearchRoundRunner(RoundRunner):
         case's first round begins.
         """
         search = self._search
+        seed = self._cluster.plan.seed
         self._cluster.waits.on_long_wait = self._on_long_wait
         self._backend.timeline.record(RoundsPlanned(self._cluster.now_s, 1))
         for name, point in search.points:
@@ -217,14 +228,18 @@ class SearchRoundRunner(RoundRunner):
             has_room = len(self._cluster.history.writes) < MAX_WRITES and self._cluster.now_s < latest_s
             return (is_short or left_s < worthwhile_s) and has_room and left_s > LAST_ROUND_S
 
-        slices = Slices(search.rounds, body, search.executions, search.swept, search.ends_at)
-        for planned in search.order(body, self._cluster.plan.seed, has_time, search.executions, slices):
+        def on_too_long(name: str) -> None:
+            search.events.append(CaseEvent(seed, CHECKS, seconds=0.0, too_long=name))
+
+        slices = search.slices(body, recovery_s)
+        budget = partial(search.budget, recovery_s)
+        for planned in search.order(body, seed, has_time, search.executions, slices, budget, on_too_long):
             self._chain.continues = slices.continues
             yield planned
             executed += STEP_SHARE if planned.point else 1
             if time.time() >= search.ends_at:
                 return
-            if search.has_other_case(self._cluster.plan.seed):
+            if search.has_other_case(seed):
                 self._rest_if_overloaded()
 
     def _rest_if_overloaded(self) -> None:
@@ -266,14 +281,25 @@ class SearchRoundRunner(RoundRunner):
         names = {str(found.signature) for found in self._fail_fast.violations}
         return bool(names) and all(is_covered(name, self._search.ignored) for name in names)
 
+    def _run_with_modifier(self, round_: Round, context: RoundContext) -> str:
+        # The rest of a step restores its node, and the waits after a round give a node its deadline.
+        self._may_give_up = not isinstance(round_, Sweep)
+        try:
+            return super()._run_with_modifier(round_, context)
+        finally:
+            self._may_give_up = False
+
+    def _is_serving(self) -> bool:
+        """Return whether the cluster has just acknowledged a write, so that no deadline of an outage is running."""
+        writes = self._cluster.history.writes
+        return bool(writes) and writes[-1].completed_s > self._cluster.now_s - LONG_WAIT_S and not self._verdict
+
     def _on_long_wait(self) -> None:
         self._fail_fast.check_if_due()
         # Otherwise a round that waits for minutes looks cheap meanwhile, and another case begins it too.
         self._charge(until_s=self._cluster.now_s)
-        may_have_failed = self._verdict or not self._cluster.injector.active()
-        if may_have_failed and not self._is_ignored and time.time() >= self._search.ends_at:
-            # No round follows. A search that is overdue interrupts a round, but no recovery phase.
-            self._report(RECOVERY)
+        if self._may_give_up and time.time() >= self._search.ends_at and self._is_serving():
+            raise WaitTimeoutError("gave up a wait, because the search's time was over")
         # After an outage, the cluster must get its time to return, or nothing would be read back.
         is_final = self._fail_fast.certain == self._fail_fast.violations and self._verdict is not Verdict.OUTAGE
         if is_final and self._is_ignored:

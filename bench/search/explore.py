@@ -9,12 +9,16 @@ from concurrent.futures import FIRST_COMPLETED, BrokenExecutor, Future, wait
 from contextlib import AbstractContextManager
 from dataclasses import replace
 
-from bench.checkers.liveness import recovery_deadline_s
+from msgspec import structs
+
 from bench.core.analysis.periods import likely_round
-from bench.core.case import Case, Settings
+from bench.core.case import Case
+from bench.core.coverage import RoundResult
 from bench.core.verdict import Verdict
 from bench.replays import case_file
 from bench.runs.manifest import code_digest
+from bench.search import memory
+from bench.search.budget import typical_s
 from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner, OnResult
 from bench.search.cases import SearchSpace
@@ -23,9 +27,10 @@ from bench.search.dask_cluster import RemoteRunner, dask_workers, receive, why_i
 from bench.search.order import Order
 from bench.search.pool import POLL_S, WorkerPool
 from bench.search.progress import CaseAttempt, RoundProgress, Totals
-from bench.search.search_result import SearchResult, read
-from bench.search.seeds import Ranges, count, difference, ranges_of, union
+from bench.search.search_result import SearchResult, last_seeds, read
+from bench.search.seeds import Ranges, count, difference, random_seeds, ranges_of, union
 from bench.search.shrink import size
+from bench.search.sweeps import SweptSteps
 from bench.systems.bundle import Bundle
 from bench.systems.files import digest_of, with_referenced_files
 from faults.errors import UserError
@@ -46,14 +51,15 @@ class Search:
 
     It records each kind of crash and outage, and ends at the first INVALID unless `keep_going`. The `ignored` failure
     signatures are only counted. It replaces the stored result of the same search, or with `resume` adds to it. `result`
-    includes the cases from before --resume, and `totals` does not.
+    includes the cases from before --resume, and `totals` does not. Without `seeds`, it draws new ones, or with `resume`
+    takes those of the last such search.
     """
 
     def __init__(
         self,
         space: SearchSpace,
         runner: CaseRunner,
-        seeds: Ranges,
+        seeds: Ranges | None,
         *,
         keep_going: bool = False,
         resume: bool = False,
@@ -63,14 +69,23 @@ class Search:
         self.runner = runner
         self.keep_going = keep_going
         self._bundle = Bundle.of(space.system)
+        self._remembered = memory.load(runner.runs, space.system)
+        self.memory = self._remembered
+        """The attempts of earlier searches, and of this one's finished cases."""
+        self._timed = self._remembered
+        """The same with the durations in running cases."""
+        self._began_at = max(int(time.time()), self._remembered.attempted_at + 1)
         self.result = SearchResult(
             code=code_digest(),
             system=space.system.digest(),
             own_rounds=digest_of(with_referenced_files(runner.round_file)) if runner.round_file else "",
             space=space,
-            seeds=seeds,
+            seeds=seeds or random_seeds(),
             ignored=ignored,
+            swept=SweptSteps({family: (steps,) for family, steps in self._remembered.steps.items()}),
         )
+        if resume and not seeds:
+            self.result.seeds = last_seeds(self.result, runner.runs) or self.result.seeds
         file = self.result.file(runner.runs)
         if resume and file.exists():
             self.result = self.result.resumed_from(read(file))
@@ -149,8 +164,8 @@ class Search:
     def run(self, workers: WorkerPool, limit_s: float = math.inf) -> Generator[list[CaseResult], None, None]:
         """Run the seeds. At least every `POLL_S`, yield the results of the cases that have just ended, if any.
 
-        After `limit_s` no case begins, and running cases get a grace period to finish their round and their recovery
-        phase. Neither that limit nor an INVALID cancels a case whose violation was announced, as it needs its report.
+        A case or a round begins only if it fits into `limit_s`, but a case that has begun always gets its recovery
+        phase. An INVALID cancels the other cases, except those whose violation was announced, as it needs its report.
         The result is saved every `SAVE_EVERY_S`, at each new failure signature, and when the generator ends.
         However it ends, `result` then includes the violations of the cases that did not finish.
         """
@@ -180,14 +195,22 @@ class Search:
         self.totals.add(result)
         self._attempts[result.case.seed, result.attempt].result = result
         workers.events.extend(self._penalties(result))
+        if result.is_decided:  # The rounds of any other case were not checked, and are still due.
+            swept = self.result.swept
+            steps = {family: swept.recurring(family) for family in swept.listings}
+            self.memory = structs.replace(self.memory.with_rounds(result.coverage.results, self._began_at), steps=steps)
+            memory.save(self.runner.runs, self.space.system, self.memory)
 
     def _read_events(self, workers: WorkerPool, running: Collection[int]) -> None:
         rounds = {spec.name for spec in self.space.rounds}
         for event in self.activities.read(workers.events, running):
             if event.verdict and not event.is_known:
                 self._attempts[event.seed, event.attempt].events.append(event)
-            if event.step:
-                self._swept = self._swept.with_rounds([event.step], self.space.rounds)
+            if event.ended:
+                self._swept = self._swept.with_rounds([event.ended], self.space.rounds)
+                self._timed = self._timed.with_rounds([RoundResult(event.ended)])
+            if event.too_long:
+                self.totals.too_long.add(event.too_long)
             if event.explanation:
                 self._explanations.append(event)
             if event.signature:
@@ -222,10 +245,11 @@ class Search:
         """Keep the workers busy, and add and yield each poll's results. A cancelled seed is submitted again."""
         deadline_s = time.monotonic() + limit_s
         ends_at = time.time() + limit_s
-        grace_s = recovery_deadline_s(Settings(timeout_scale=max(1.0, self.space.timeout_scale)))
+        start_s = 0.0
         waiting = self.to_run
         running: dict[Future[CaseResult], int] = {}
         while waiting or running:
+            polled_s = time.monotonic()
             capacity = workers.capacity(len(running))
             while waiting and len(running) < capacity:
                 seed = self._next_seed(waiting)
@@ -250,14 +274,17 @@ class Search:
             if self.has_stopped and not is_report_due:
                 return
             left_s = deadline_s - time.monotonic()
-            is_late = left_s < self.totals.overhead_s()  # A new case would run hardly a round, and delay the end.
-            if is_late or self.has_stopped:
+            if running and not (workers.loaded or self.totals.returned):
+                start_s += time.monotonic() - polled_s
+            if left_s < self._shortest_case_s(start_s) or self.has_stopped:
                 waiting = ()
             if left_s < 0 and not capacity:  # No worker is left to finish the cases in flight.
                 return
-            has_result = self.totals.returned or self.proven
-            if left_s < -grace_s and has_result and not (is_report_due or self.activities.is_verdict_pending()):
-                return
+
+    def _shortest_case_s(self, start_s: float) -> float:
+        """Return the time for a case with one round. Until one has ended, the first cluster's `start_s` has to do."""
+        overhead_s = self.totals.overhead_s() or 2 * start_s  # The recovery phase starts all nodes again.
+        return overhead_s + typical_s(self._timed, (spec.name for spec in self.space.rounds))
 
     def _next_seed(self, waiting: Ranges) -> int:
         """Return the lowest seed, but begin a search with a cluster that starts normally, to expose setup mistakes."""
@@ -272,7 +299,7 @@ class Search:
         rounds = [ended.round for run in self.totals.runs(decided=True) for ended in run.coverage.rounds]
         points = tuple((planned.name, planned.point) for planned in rounds if planned.point)
         context = SearchContext(
-            Order(self.space.rounds, self.space.modifiers),
+            Order(self.space.rounds, self.space.modifiers, self._remembered),
             ends_at,
             points,
             earlier=self.activities.executions,
@@ -280,6 +307,7 @@ class Search:
             ignored=self.result.ignored,
             rounds=self.space.rounds,
             swept_earlier=self._swept,
+            timed_earlier=self._timed,
         )
         if workers.dask_topic is None:
             context = replace(context, events=workers.events, position=self.activities.position)

@@ -9,7 +9,7 @@ from bench.core.verdict import Verdict
 from bench.core.violation import is_covered
 from bench.runs.result import Run
 from bench.search.case_result import CaseResult
-from bench.search.context import RECOVERY, CaseEvent, with_events
+from bench.search.context import CaseEvent, with_events
 from bench.search.seeds import Ranges, difference, ranges_of, union
 from bench.search.sweeps import Executions
 
@@ -43,11 +43,6 @@ class RoundProgress:
     def count_begun(self, rounds: Collection[str]) -> int:
         """Return how many times the named rounds have started in total, not counting runs before --resume."""
         return sum(self._begun[name] for name in rounds)
-
-    def is_verdict_pending(self) -> bool:
-        """Return whether stopping now could hide a failure: a case is in recovery or suspects a new violation."""
-        events = (event for event, _ in self._current.values() if not event.is_known)
-        return any(event.activity == RECOVERY or event.verdict for event in events)
 
     def describe(self) -> Iterator[str]:
         """Yield the current activity of each running case, such as "the recovery phase after OUTAGE (for 58 s)"."""
@@ -111,6 +106,8 @@ class Totals:
         """The results with a violation, one for each run and failure signature."""
         self.found_s: dict[str, float] = {}
         """The seconds until each failure signature was first reported."""
+        self.too_long: set[str] = set()
+        """The rounds that were due at some time, but did not fit."""
         self._began_s = time.monotonic()
 
     def add(self, result: CaseResult) -> None:

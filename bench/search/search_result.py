@@ -9,6 +9,7 @@ The files are data: a resumed search runs their cases on the system of its own c
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import itertools
 import math
@@ -273,6 +274,21 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         failing_seeds = {signature: self.failing_seeds[signature] for signature in failures}
         stored = msgspec.structs.replace(self, failures=failures, failing_seeds=failing_seeds)
         write_atomically(file, msgspec.json.encode(stored, order="deterministic") + b"\n", secrets)
+
+
+class _Seeds(msgspec.Struct):
+    seeds: Ranges
+
+
+def last_seeds(search: SearchResult, runs: Path) -> Ranges:
+    """Return the seeds of the newest stored search that differs from `search` in nothing else, or () for none."""
+    files = search.file(runs).parent.parent.glob(f"*/{FILE}")
+    for file in sorted(files, key=lambda file: file.stat().st_mtime, reverse=True):
+        with contextlib.suppress(OSError, UserError, *store.DECODE_ERRORS):
+            seeds = msgspec.json.decode(read_at_most(file, MAX_JSON_BYTES), type=_Seeds).seeds
+            if msgspec.structs.replace(search, seeds=seeds).id == file.parent.name:
+                return seeds
+    return ()
 
 
 def read(file: Path) -> SearchResult:

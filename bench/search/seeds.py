@@ -2,12 +2,14 @@
 
 import bisect
 import itertools
+import random
 import re
 from collections.abc import Iterable, Iterator
 
 from faults.errors import UserError
 
 MAX_RANGES_SHOWN = 10
+DEFAULT_COUNT = 1000
 
 Ranges = tuple[tuple[int, int], ...]
 """Ascending, disjoint pairs of a first and a last seed."""
@@ -27,6 +29,12 @@ def parse_seeds(text: str) -> Ranges:
             raise UserError("0 selects no seeds; give a count such as 1000, or seeds such as 0-999 or 0,5,7-9")
         return ((0, int(text) - 1),)
     return union(ranges)
+
+
+def random_seeds() -> Ranges:
+    """Return `DEFAULT_COUNT` consecutive seeds that earlier searches have most likely not had."""
+    first = DEFAULT_COUNT * random.SystemRandom().randrange(1, 10**6)
+    return ((first, first + DEFAULT_COUNT - 1),)
 
 
 def select_seeds(text: str) -> Iterator[int]:

@@ -17,17 +17,10 @@ FAULT_NAMES = (*KINDS, *OPERATOR_ACTIONS)
 """The names for --faults: the kinds of faults, and the operators' requests."""
 CHECKSUM_ROUNDS = ["damaged_file[flip]", "damaged_file[zero]"]
 """The rounds whose file damage checksums must detect. They omit truncation, which looks like a shorter log."""
-OPENING_ROUNDS = (
-    "contention",
-    "leader_fails[cut]",
-    "leader_fails[kill]",
-    "power_loss",
-    "leader_fails[pause]",
-    "idle_restart[follower]",
-    "requests_during_snapshot",
-    "large_snapshot",
-)
-"""The first rounds of a search, in order: one without a fault, each common fault alone, and what a snapshot holds.
+BASIC_ROUNDS = ("contention", "leader_fails[cut]", "leader_fails[kill]", "power_loss", "leader_fails[pause]")
+"""The first rounds of every search, in order: one without a fault, and each common fault alone."""
+OPENING_ROUNDS = (*BASIC_ROUNDS, "idle_restart[follower]", "requests_during_snapshot", "large_snapshot")
+"""The first rounds of a system's first search. The further ones test what a snapshot holds.
 
 `large_snapshot` may run only at the end of a case. There it precedes the other rounds that must come last.
 """

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from bench.checkers.fault_coverage import PRECONDITION_NOT_MET
 from bench.core.analysis.periods import appeared_in_recovery, round_of
-from bench.core.case import Rounds
+from bench.core.case import PlannedRound, Rounds
 from bench.core.coverage import Coverage, unmet_preconditions
 from bench.core.verdict import CheckResult, Verdict
 from bench.replays import case_file
@@ -97,6 +97,30 @@ class SearchSummary:
         seen = {(ended.round.name, point) for ended in self.coverage.rounds for point in ended.points}
         sweeps = {spec.name for spec in self._space.sweeps}
         return sum(name not in sweeps for name, _ in tried), sum(name not in sweeps for name, _ in seen)
+
+    def too_long(self) -> list[str]:
+        """Return the rounds that this search has left out, because they did not fit into its time."""
+        return sorted(self._search.totals.too_long.difference(self._result.rounds_run))
+
+    def never_met(self) -> list[str]:
+        """Return the rounds that this search or earlier ones have attempted, but that never met their precondition."""
+        entries = {spec.name: self._search.memory[spec.name] for spec in self._space.rounds}
+        return [name for name, entry in entries.items() if entry.attempted_at and not entry.has_met_precondition]
+
+    def longest_waiting(self) -> tuple[list[str], int]:
+        """Return the rounds and steps that have waited longest, and the `Entry.attempted_at` that they share.
+
+        Those that this search has run are not among them.
+        """
+        names = [spec.name for spec in self._space.rounds if not spec.is_sweep]
+        for spec in self._space.sweeps:
+            steps = self._result.swept.steps(spec)
+            names += [str(PlannedRound(spec.name, point=step)) for step in steps]
+            if spec.family not in self._result.swept.listings:
+                names.append(spec.name)
+        times = {name: self._search.memory[name].attempted_at for name in names if name not in self._result.rounds_run}
+        oldest = min(times.values(), default=0)
+        return [name for name, attempted_at in times.items() if attempted_at == oldest], oldest
 
     def skip_reasons(self) -> dict[str, str]:
         """Return the skipped rounds, faults and checks by reason, as in {"kill, pause": "left out by --faults"}."""

@@ -1,7 +1,7 @@
 """The steps of the sweeps that a search has listed and tried, and the choice of the next ones.
 
 Sweeps run in slices between the other rounds, and share one part of the search's time. Each sweep gets time by its
-weight, and tries its most promising untried step.
+weight, and tries its most promising untried step. Steps that an earlier search has attempted come after all others.
 """
 
 from __future__ import annotations
@@ -17,6 +17,8 @@ from bench.cluster.round_engine.sweep import MAX_ATTEMPTS, has_done_activity, ha
 from bench.core.case import PlannedRound, Rounds
 from bench.core.timeline import RoundEnded
 from bench.scenarios.rounds import SWEEPS
+from bench.search.budget import Budget
+from bench.search.memory import Memory
 from bench.search.selection import RoundSpec
 from faults.unpatched import time
 
@@ -68,16 +70,16 @@ class SweptSteps(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return SweptSteps(listings, tried)
 
     def steps(self, spec: RoundSpec) -> list[str]:
-        """Return the sweep's known steps, the most promising first.
-
-        A step must occur in half of the listings, because an automatic snapshot adds its calls to some.
-        """
-        listings = self.listings.get(spec.family, ())
-        counts = Counter(step for listing in listings for step in listing)
+        """Return the sweep's known steps, the most promising first."""
         tried = self.tried.get(spec.name, frozenset())
-        recurring = (step for step, count in counts.items() if 2 * count >= len(listings))
-        listed = list(dict.fromkeys([*recurring, *sorted(tried)]))
+        listed = list(dict.fromkeys([*self.recurring(spec.family), *sorted(tried)]))
         return SWEEPS[spec.name].steps(listed) if listed else []
+
+    def recurring(self, family: str) -> tuple[str, ...]:
+        """Return the steps that occur in half of the listings. An automatic snapshot adds its calls to only some."""
+        listings = self.listings.get(family, ())
+        counts = Counter(step for listing in listings for step in listing)
+        return tuple(step for step, count in counts.items() if 2 * count >= len(listings))
 
     def count(self, sweeps: Iterable[RoundSpec]) -> dict[str, tuple[int, int]]:
         """Return the numbers of tried and of known steps, by the family of the sweep. Each fault counts apart."""
@@ -92,6 +94,8 @@ class SweptSteps(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class _Candidate(NamedTuple):
     lap: int
     """0 for a new step, and higher the more often it was attempted or tried."""
+    attempted_at: int
+    """`Entry.attempted_at` of the step, before this search."""
     can_wait: bool
     """False for a full disk in a search of sweeps alone, because only some cases can fill one."""
     cost: float
@@ -102,7 +106,8 @@ class _Candidate(NamedTuple):
 class Slices:
     """The slices of sweeps in one case. The callables return the state of the whole search.
 
-    `rounds` has all rounds of the search, and the `body` those that this case can run.
+    `rounds` has all rounds of the search, and the `body` those that this case can run. The `memory` is that of earlier
+    searches.
     """
 
     def __init__(
@@ -111,7 +116,8 @@ class Slices:
         body: Rounds,
         executions: Callable[[], Executions],
         swept: Callable[[], SweptSteps],
-        ends_at: float,
+        budget: Callable[[], Budget],
+        memory: Memory,
     ) -> None:
         seeds = {planned.name: planned.seed for planned in body.rounds}
         self._rounds = rounds
@@ -119,7 +125,9 @@ class Slices:
         self._others = [spec for spec in rounds if not spec.is_sweep and spec.place == "any" and spec.name in seeds]
         self._executions = executions
         self._swept = swept
-        self._ends_at = ends_at
+        self._budget = budget
+        self._memory = memory
+        self._has_begun = False
         self.continues = False
         """Whether another step of the same activity follows the last one that was yielded (`StepChain`)."""
         self._rng = random.Random(sum(seeds.values()))
@@ -131,7 +139,7 @@ class Slices:
 
     def __call__(self) -> Iterator[PlannedRound]:
         """Yield the steps of the next slice, each after the previous one has ended. There are none if none is due."""
-        until = min(time.time() + SLICE_S, self._ends_at)
+        until = min(time.time() + SLICE_S, self._budget().ends_at)
         for _ in range(MAX_CHAINS):
             best = self._best(self._sweeps)
             if best is None or not (self.are_alone or self._is_due(self._executions(), best.lap)):
@@ -147,13 +155,17 @@ class Slices:
         position = 0
         while best:
             position += 1
-            self.continues = position < CHAIN_STEPS and best.lap <= first.lap and time.time() + best.mean_s < until
+            self._has_begun = True
+            is_as_new = (best.lap, best.attempted_at) <= (first.lap, first.attempted_at)
+            has_time = time.time() + best.mean_s < until and self._budget().fits(best.planned, times=2)
+            self.continues = position < CHAIN_STEPS and is_as_new and has_time
             yield best.planned
             best = self._best(family) if self.continues else None
         self.continues = False
 
     def _best(self, sweeps: Sequence[RoundSpec]) -> _Candidate | None:
-        return min(self._candidates(sweeps), default=None, key=lambda found: (found.lap, found.can_wait, found.cost))
+        candidates = self._candidates(sweeps)
+        return min(candidates, default=None, key=lambda each: (each.lap, each.attempted_at, each.can_wait, each.cost))
 
     def _is_due(self, so_far: Executions, lap: int) -> bool:
         if sum(spec.name in so_far for spec in self._others) < min(ROUNDS_BEFORE_SWEEPS, len(self._others)):
@@ -168,6 +180,8 @@ class Slices:
             return
         so_far = self._executions()
         swept = self._swept()
+        budget = self._budget()
+        is_forced = self.are_alone and not self._has_begun  # A case needs one round, however late it is.
         has_no_steps = not any(map(swept.steps, self._sweeps))
         listing: set[str] = set()
         for spec in sweeps:
@@ -177,13 +191,14 @@ class Slices:
                 steps = [SWEEPS[spec.name].first_step]
             runs, seconds = so_far.get(spec.name, (0, 0.0))
             mean_s = seconds / runs if runs else STEP_COST_S
-            is_too_slow = time.time() + mean_s > self._ends_at and not self.are_alone
-            if not steps or is_too_slow:
+            steps = [step for step in steps if is_forced or budget.fits(PlannedRound(spec.name, point=step))]
+            if not steps:
                 continue
             lap, step = self._best_step(spec, steps, swept, so_far)
             cost = (seconds + STEP_COST_S * (1 + runs)) / spec.weight * (1 + JITTER * self._rng.random())
             can_wait = not (self.are_alone and "full_disk" in spec.needs)
-            yield _Candidate(lap, can_wait, cost, mean_s, PlannedRound(spec.name, self._rng.randrange(10**6), step))
+            planned = PlannedRound(spec.name, self._rng.randrange(10**6), step)
+            yield _Candidate(lap, self._memory[str(planned)].attempted_at, can_wait, cost, mean_s, planned)
 
     def _best_step(
         self, spec: RoundSpec, steps: Sequence[str], swept: SweptSteps, so_far: Executions
@@ -196,6 +211,12 @@ class Slices:
         def attempts(name: str, step: str) -> int:
             return so_far.get(str(PlannedRound(name, point=step)), (0,))[0]
 
+        def attempted_at(name: str, step: str) -> int:
+            return self._memory[str(PlannedRound(name, point=step))].attempted_at
+
+        def similar_attempts(step: str) -> int:
+            return sum(attempts(name, step) + bool(attempted_at(name, step)) for name in alike)
+
         laps = {step: attempts(spec.name, step) + (step in tried) for step in steps}
-        best = min(steps, key=lambda step: (laps[step], sum(attempts(name, step) for name in alike)))
+        best = min(steps, key=lambda step: (laps[step], attempted_at(spec.name, step), similar_attempts(step)))
         return laps[best], best

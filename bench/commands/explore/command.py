@@ -30,7 +30,7 @@ from bench.search.case_options import CaseOptions
 from bench.search.cases import SearchSpace
 from bench.search.explore import Search
 from bench.search.replay import print_case_result, write_report_if_kept
-from bench.search.seeds import count, parse_seeds
+from bench.search.seeds import count, format_ranges, parse_seeds
 from bench.search.selection import faults_left_out
 from bench.search.shrinker import SHRINK_S, as_test_hint, shrink_failures
 from bench.systems.spec import DEFAULT_SYSTEM
@@ -40,7 +40,7 @@ from faults.phrases import counted
 
 class ExploreOptions(NamedTuple):
     nodes: int | None
-    seeds: str
+    seeds: str | None
     seeded_bug: str | None
     faults: str
     rounds: str
@@ -60,7 +60,7 @@ class ExploreOptions(NamedTuple):
 @click.command("explore", epilog=f"Example: {PROGRAM} explore --seeded-bug ack_on_append")
 @case_options
 @click.option("--nodes", type=click.IntRange(2, 9), help="The cluster size; by default 3 to 5.")
-@click.option("--seeds", default="1000", show_default=True, help="How many seeds (1000), or which (0-999 or 0,5,7-9).")
+@click.option("--seeds", help="How many seeds (1000), or which (0-999 or 0,5,7-9); by default 1000 new ones.")
 @seeded_bug_option
 @click.option(
     "--faults",
@@ -93,6 +93,7 @@ def explore_command(shared: CaseOptions, **values: Any) -> None:
     for it. The result fits on one screen, and suggests how to increase coverage. An HTML page has the details.
 
     A search stores its result as it goes. After an interruption or --for, the same command with --resume continues it.
+    A new search begins with the rounds that have waited longest since earlier searches in the same folder of runs.
     """
     options = ExploreOptions(**values)
     if options.dask not in (None, "local"):
@@ -100,6 +101,8 @@ def explore_command(shared: CaseOptions, **values: Any) -> None:
     search = _prepare(shared, options)
     if options.resume:
         _print_progress(_describe_resumption(search))
+    if options.seeds is None:
+        _print_progress(f"searching with the seeds {format_ranges(search.result.seeds)}")
     try:
         with writing_junit(options.junit, lambda: _junit_cases(search)):
             _run(search, options)
@@ -111,7 +114,7 @@ def explore_command(shared: CaseOptions, **values: Any) -> None:
 
 
 def _prepare(shared: CaseOptions, options: ExploreOptions) -> Search:
-    seeds = parse_seeds(options.seeds)
+    seeds = None if options.seeds is None else parse_seeds(options.seeds)
     faults = _names(options.faults)
     system = shared.system or DEFAULT_SYSTEM
     settings = system.definition.effective_settings(Settings(), timeout_scale=shared.timeout_scale)

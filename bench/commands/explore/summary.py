@@ -9,7 +9,7 @@ import os
 import shlex
 import urllib.parse
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -30,11 +30,12 @@ from bench.search.explore import Search
 from bench.search.seeds import count, format_ranges
 from bench.search.shrinker import advice_if_rare, as_test_hint
 from bench.search.summary import STAND_IN, RoundRow, SearchSummary, detection_phase, failed_step
-from faults.phrases import counted
+from faults.phrases import counted, some_of
 
 MAX_UNDECIDED_SHOWN = 2
 """The number of ERROR or UNKNOWN cases whose reason is printed. The totals count all."""
 MAX_CHANGES_SHOWN = 3
+MAX_NAMES_SHOWN = 3
 INDENT = " " * 8
 """The width of the column of verdicts."""
 
@@ -259,6 +260,7 @@ class SearchReport:
             return  # Every figure would be 0.
         yield self._covered()
         yield from self._swept()
+        yield from self._left_for_later(is_whole=is_whole)
         if stand_ins := sum(row.has_stand_in for row in self._summary.rounds):
             yield f"{STAND_IN} in {counted(stand_ins, 'kind')} of round, because the system config cannot identify it"
         operations = f"{counted(coverage.acknowledged, 'operation')} acknowledged"
@@ -293,6 +295,26 @@ class SearchReport:
                 for family, (tried, known) in counts.items()
             )
             yield f"steps tried by the sweeps: {', '.join(parts)}"
+
+    def _left_for_later(self, *, is_whole: bool) -> Iterator[str]:
+        """Yield the rounds that did not fit or have never met their precondition, and what has waited longest.
+
+        A search that has stopped at its violation needs the screen for that.
+        """
+        if self._search.has_stopped and not is_whole:
+            return
+
+        def names_of(names: Sequence[str]) -> str:
+            return some_of(names, len(names) if is_whole else MAX_NAMES_SHOWN)
+
+        if too_long := self._summary.too_long():
+            yield f"did not fit into --for: {names_of(too_long)}"
+        if never_met := self._summary.never_met():
+            yield f"never met the precondition, in this search or an earlier one: {names_of(never_met)}"
+        waiting, attempted_at = self._summary.longest_waiting()
+        if waiting:
+            since = f"since {_time_of(attempted_at)}" if attempted_at else "never attempted"
+            yield f"waiting longest ({since}): {some_of(waiting, MAX_NAMES_SHOWN)}"
 
     def _cases_and_rounds(self) -> str:
         """Return a line that counts the search's cases by outcome, and the rounds that met their precondition.
@@ -364,6 +386,7 @@ class SearchReport:
         ]
         return {
             "id": result.id,
+            "seeds": result.seeds,
             "verdict": result.verdict,
             "done": result.done,
             "not_run": result.not_run,
@@ -376,6 +399,7 @@ class SearchReport:
         coverage = self._summary.coverage
         points_tried, points_seen = self._summary.crash_points()
         pairs_tried, pairs = self._result.count_pairs()
+        waiting, attempted_at = self._summary.longest_waiting()
         faults = [
             {"fault": fault, "executed": executed, "hit": coverage.hit[fault]}
             for fault, executed in coverage.injected.most_common()
@@ -400,6 +424,9 @@ class SearchReport:
             ],
             "pairs_tried": pairs_tried,
             "pairs": pairs,
+            "too_long": self._summary.too_long(),
+            "never_met_precondition": self._summary.never_met(),
+            "waiting_longest": {"names": waiting, "since": _time_of(attempted_at) if attempted_at else None},
             "longest_outage": coverage.longest_outage,
             "time_shares": _time_shares(coverage),
             "rounds": [row._asdict() for row in self._summary.rounds],
@@ -412,6 +439,10 @@ class SearchReport:
                 for change in self._summary.best_changes()
             ],
         }
+
+
+def _time_of(epoch_s: int) -> str:
+    return f"{datetime.fromtimestamp(epoch_s, UTC):%Y-%m-%dT%H:%MZ}"
 
 
 def _table_of_rounds(rows: list[RoundRow]) -> Iterator[str]:

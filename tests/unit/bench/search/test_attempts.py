@@ -110,24 +110,21 @@ def test_an_interrupted_case_with_the_violation_of_another_raises_no_doubt(searc
     assert not search.result.reason
 
 
-@pytest.mark.parametrize(("activity", "waits"), [("longer_log", False), ("the recovery phase", True)])
-def test_a_search_that_is_overdue_waits_only_for_a_recovery(search: Search, activity: str, waits: bool) -> None:
+@pytest.mark.parametrize("activity", ["longer_log", "the recovery phase"])
+def test_a_search_that_is_overdue_waits_for_a_case_that_has_begun(search: Search, activity: str) -> None:
     workers = pool(CaseEvent(0, activity))
     workers.events.append(CaseEvent(1, "the checks", Verdict.OUTAGE, 0.0, violation=OUTAGE))
     with closing(search.run(workers, limit_s=-21)) as batches:
         polls = list(itertools.islice(batches, 2))
-    assert (len(polls) == 2) is waits
+    assert len(polls) == 2
 
 
-@pytest.mark.parametrize(("other", "limit_s"), [(LOST, 1000), (PASSED, -1000)], ids=["an INVALID", "overdue"])
-def test_a_search_that_ends_awaits_the_case_of_an_announced_finding(
-    search: Search, other: CheckResult, limit_s: float
-) -> None:
+def test_a_search_that_ends_awaits_the_case_of_an_announced_finding(search: Search) -> None:
     search = Search(search.space, search.runner, ((0, 9),))
     futures = [Future[CaseResult]() for _ in range(3)]
-    futures[1].set_result(CaseResult(search.space.case_of(1), other))
+    futures[1].set_result(CaseResult(search.space.case_of(1), LOST))
     executor = cast("Executor", SimpleNamespace(submit=lambda _run, _code, seed, *_: futures[seed]))
-    batches = search.run(WorkerPool(executor, lambda _: 3, [PROVEN]), limit_s)
+    batches = search.run(WorkerPool(executor, lambda _: 3, [PROVEN]))
     assert len(list(itertools.islice(batches, 3))) == 3
 
     futures[0].set_result(CaseResult(search.space.case_of(0), STALE, attempt="first"))

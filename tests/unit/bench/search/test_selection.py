@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import math
 from collections.abc import Iterable, Sized
 from functools import partial
 from itertools import islice
@@ -22,7 +21,6 @@ from bench.search.order import Order
 from bench.search.search_result import BASIC_FAULTS, SearchResult
 from bench.search.seeds import ranges_of
 from bench.search.selection import FAULT_NAMES, faults_left_out, faults_of, select_rounds
-from bench.search.sweeps import Slices, SweptSteps
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from faults.host import host
@@ -389,9 +387,8 @@ def test_every_round_runs_alone_if_it_is_named(monkeypatch: pytest.MonkeyPatch) 
     for name in ROUNDS:
         space = etcd.with_rounds(select_rounds([name], ROUNDS), named=[name])
         body = rounds_of(space.case_of(0))
-        order = Order(space.rounds)(
-            body, 0, lambda: False, dict, Slices(space.rounds, body, dict, SweptSteps, math.inf)
-        )
+        search = SearchContext(Order(space.rounds), rounds=space.rounds)
+        order = search.order(body, 0, lambda: False, dict, search.slices(body))
         assert {planned.name for planned in order} == {name}
 
 

@@ -1,7 +1,6 @@
 """The choice of the steps of sweeps in a search, and what the search records of them."""
 
 import itertools
-import math
 from collections.abc import Iterator, Sequence
 
 import pytest
@@ -15,7 +14,7 @@ from bench.search.cases import SearchSpace
 from bench.search.context import CaseEvent, SearchContext
 from bench.search.order import Order, plan_rounds
 from bench.search.selection import RoundSpec, modifiers_of
-from bench.search.sweeps import LATER_SHARE, ROUNDS_BEFORE_SWEEPS, SHARE, Slices, SweptSteps
+from bench.search.sweeps import LATER_SHARE, ROUNDS_BEFORE_SWEEPS, SHARE, SweptSteps
 from tests.unit.bench.cases import rounds_of
 
 INSTALLATION = (
@@ -54,7 +53,7 @@ class Cases:
     def _order(self, seed: int) -> Iterator[PlannedRound]:
         search = self.search
         body = Rounds(rounds=plan_rounds(seed, search.rounds))
-        slices = Slices(search.rounds, body, search.executions, search.swept, math.inf)
+        slices = search.slices(body)
         return search.order(body, seed, lambda: True, search.executions, slices)
 
     def run(self, turns: int) -> list[PlannedRound]:
@@ -68,7 +67,7 @@ class Cases:
                 events.append(CaseEvent(0, planned.name, pair=str(planned) if planned.point else ""))
             for planned in begun:
                 step = ended(planned, occurs=planned.point != self._absent) if planned.point else None
-                events.append(CaseEvent(0, planned.name, seconds=ROUND_S, step=step))
+                events.append(CaseEvent(0, planned.name, seconds=ROUND_S, ended=step))
             executed += begun
         return executed
 
@@ -160,12 +159,12 @@ def test_sweeps_begin_after_the_simplest_rounds_and_give_way_once_every_step_is_
 def test_a_step_leaves_its_repetition_only_to_a_step_of_the_same_activity() -> None:
     specs = specs_of("sweep_install[", "sweep_append")
     search = SearchContext(Order(specs), rounds=specs)
-    slices = Slices(specs, Rounds(rounds=plan_rounds(0, specs)), search.executions, search.swept, math.inf)
+    slices = search.slices(Rounds(rounds=plan_rounds(0, specs)))
     chain = []
     for planned in slices():
         chain.append((SWEEPS[planned.name].family, slices.continues))
         search.events.append(CaseEvent(0, planned.name, pair=str(planned)))
-        search.events.append(CaseEvent(0, planned.name, seconds=0, step=ended(planned)))
+        search.events.append(CaseEvent(0, planned.name, seconds=0, ended=ended(planned)))
     families, continues = zip(*chain, strict=True)
     assert len(set(families)) == 1
     assert continues == (True, True, True, False)
@@ -175,7 +174,7 @@ def test_a_sweep_without_a_step_looks_for_one_again() -> None:
     specs = specs_of("sweep_shutdown[failed_fsync]")
     search = SearchContext(Order(specs), rounds=specs, swept_earlier=SweptSteps({"sweep_shutdown": ((END,),)}))
     body = Rounds(rounds=plan_rounds(0, specs))
-    slices = Slices(specs, body, search.executions, search.swept, math.inf)
+    slices = search.slices(body)
     planned = list(itertools.islice(search.order(body, 0, lambda: False, search.executions, slices), 5))
     assert {each.point for each in planned} == {END}
 

@@ -1,0 +1,55 @@
+"""The time limit of a search as a budget: whether a round still fits before the recovery phase of its case."""
+
+import statistics
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from functools import cached_property
+
+from bench.core.case import PlannedRound
+from bench.scenarios.rounds import SWEEPS
+from bench.search.memory import Memory
+from faults.unpatched import time
+
+OVERRUN_S = 5.0
+"""The planned end of a case after the limit. The search promises 20 s, and the rest is for runs above the median."""
+USUAL_S = 4.0
+"""The assumed duration of a round while none has run."""
+UNTIMED_FACTOR = 3
+"""A round that has never run is assumed to take this many times as long as a typical one."""
+
+
+def typical_s(memory: Memory, names: Iterable[str]) -> float:
+    """Return the median duration of the named rounds that have run."""
+    return statistics.median([*filter(None, map(memory.duration_s, names))] or [USUAL_S])
+
+
+@dataclass(frozen=True)
+class Budget:
+    """The time that a case has left for rounds."""
+
+    ends_at: float
+    """The search's limit, in seconds since the epoch."""
+    recovery_s: float = 0.0
+    memory: Memory = field(default_factory=Memory)
+    """The durations in this search so far, and in earlier ones."""
+
+    @property
+    def is_over(self) -> bool:
+        return time.time() >= self.ends_at
+
+    def fits(self, planned: PlannedRound, times: int = 1) -> bool:
+        """Return whether the round can still run this many `times`, and leave time for the recovery phase."""
+        needed_s = times * self.expected_s(planned) + self.recovery_s
+        return not self.is_over and time.time() + needed_s <= self.ends_at + OVERRUN_S
+
+    def expected_s(self, planned: PlannedRound) -> float:
+        """Return the usual duration of this step or pair, or else of its round, or else a cautious guess."""
+        own_s = self.memory.duration_s(str(planned))
+        plain_s = self.memory.duration_s(planned.name)
+        if plain_s is None:
+            plain_s = UNTIMED_FACTOR * self._typical_s
+        return own_s or plain_s + (self._typical_s if planned.modifier else 0)
+
+    @cached_property
+    def _typical_s(self) -> float:
+        return typical_s(self.memory, (name for name in self.memory.entries if name.partition(" ")[0] not in SWEEPS))
