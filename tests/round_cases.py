@@ -69,6 +69,11 @@ def panic(cluster, context, process):
         until_s = cluster.now_s + 4
         cluster.wait_until(lambda: cluster.now_s > until_s, "the time has passed", 10)
 
+@fault_round
+def waits_in_vain(cluster, context):
+    """Wait for long, while the cluster serves."""
+    cluster.wait_until(lambda: False, "nothing happens", 10)
+
 @fault_round(needs=["kill"])
 def two_panics(cluster, context):
     """Let the leader run on after another panic."""

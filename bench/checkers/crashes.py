@@ -4,6 +4,7 @@ Every exit and every such line is in the timeline. Each is a crash unless `waive
 """
 
 import itertools
+import re
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
@@ -29,6 +30,8 @@ from faults.phrases import counted, times
 
 CHECK = "no_node_crashes"
 MAX_DETAILS_OF_REPEATS = 10
+BARE_EXIT = re.compile(r"hang at a stop|(SIG\w+|status -?\d+)( \(.*\))?( at a graceful stop)?")
+"""The names that `_describe_exit` gives to the exit of a process."""
 
 
 def no_node_crashes(evidence: Evidence) -> list[CheckResult]:
@@ -57,6 +60,11 @@ def is_crash(exited: Exit, evidence: Evidence) -> bool:
     """Return whether a node's exit counts as a crash: no waiver, such as an injected disk error, excuses it."""
     crashes = itertools.chain.from_iterable(_incidents(evidence))
     return any(crash.record == exited and not waive(crash, evidence) for crash in crashes)
+
+
+def has_message(crash: CheckResult) -> bool:
+    """Return whether the crash is named by a panic or an error of the node, and not only by its exit status."""
+    return not BARE_EXIT.fullmatch(crash.rule)
 
 
 def _incidents(evidence: Evidence) -> Iterator[list[CrashEvent]]:

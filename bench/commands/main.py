@@ -63,6 +63,7 @@ GROUPS = {
         "explore": ("explore.command", "Search for bugs by injecting faults under load."),
         "shrink": ("shrink", "Reduce a failing case."),
         "replay": ("replay", "Run a case again and explain it."),
+        "known": ("known", "Mark a finding as known, so that it fails no search."),
         "list": ("listing", "List the rounds, or the known bugs."),
     },
     "Runs": {

@@ -23,6 +23,7 @@ from bench.commands.common.options import refuse
 from bench.control.keep import replay_until_kept
 from bench.core.verdict import Verdict
 from bench.replays.answers import answer_lines
+from bench.replays.known import REMOVE_MARK
 from bench.replays.reproduction import ReplayOutcome
 from bench.report.console import console, print_lines
 from bench.runs.result import Run, worst_run
@@ -124,6 +125,8 @@ def _print_result(out: Console, replay: Replay, runs: list[Run], *, is_brief: bo
     attempts = replay.attempts
     if attempts:
         print_lines(out, "\n".join(answer_lines(attempts.reproduction)))
+        if replay.is_marked and attempts.reproduction.outcome is ReplayOutcome.FIXED:
+            print_lines(out, REMOVE_MARK)
     elif replay.is_known_to_fail and not worst_run(runs).verdict.is_violation:
         count = counted(len(runs), "attempt")
         print_lines(

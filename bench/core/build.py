@@ -12,6 +12,8 @@ LABEL_VARIABLE = "BENCH_BUILD"
 LINE_HASH_CHARS = 4
 ABSENT = "absent"
 """In `Build.sources`, the state of a conftest.py that does not exist."""
+UNLISTED = "unlisted"
+"""The `Build.changes` of an exported case whose project had some."""
 
 
 class _Table(NamedTuple):
@@ -60,6 +62,21 @@ class Build(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     def without_lines(self) -> Self:
         return msgspec.structs.replace(self, lines={})
 
+    def without_files(self) -> Self:
+        """Return a copy without any file's name or hash, with which a reader could test guesses for a secret."""
+        changes = UNLISTED if self.changes else self.changes
+        return msgspec.structs.replace(self, changes=changes, git_error="", programs={}, sources={}, lines={})
+
+    @property
+    def title(self) -> str:
+        """A phrase such as "commit 1a2b3c4d with uncommitted changes", or "" without a commit and a label."""
+        parts = [f"commit {self.commit[:12]}"] if self.commit else []
+        if self.commit and self.changes and not self.base:
+            parts.append("with uncommitted changes")
+        if self.label:
+            parts.append(f"(build {self.label})" if parts else f"build {self.label}")
+        return " ".join(parts)
+
     def for_export(self) -> Self:
         """Return a copy that has hashes in place of the names of the project's files."""
         sources = {_hash_of(name): digest for name, digest in self.sources.items()}
@@ -77,6 +94,8 @@ class Build(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             phrases.append(f"the commit ({old.commit[:8]} then, {self.commit[:8]} now)")
         if self.system != old.system:
             phrases.append(f"the system ({old.system} then, {self.system} now)")
+        if not old.programs:  # An export lacks the hashes, so the builds cannot be shown to be the same.
+            phrases.append("possibly the program, whose hash is not recorded")
         phrases += [name for table in tables.values() for name in table.differing()]
         if self.bench != old.bench:
             phrases.append("the bench's own code")
@@ -113,7 +132,7 @@ class Build(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 def _tables(own: Build, old: Build, written: Collection[str]) -> dict[str, _Table]:
     """Return each kind of files that both builds have recorded in a comparable way."""
     tables = {}
-    if own.system == old.system:
+    if own.system == old.system and old.programs:
         tables["programs"] = _Table(own.programs, old.programs)
     sources = dict(_with_names(old.sources, own.sources))
     shared = own.sources.keys() & sources.keys()  # A whole suite imports more modules than one of its tests.

@@ -306,6 +306,8 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
     body: Schedule | Rounds | Steps
     violation: StoredViolation | None = None
     """The violation that a live case reproduces. It does not affect the run."""
+    known: str | None = None
+    """A free note that marks the violation as a known finding (`bench.replays.known`)."""
     found: Case | None = None
     """The case from which this one was shrunk. To run it, use `original`."""
     build: Build | None = None
@@ -377,10 +379,10 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
         return msgspec.structs.replace(self, body=msgspec.structs.replace(self.body, **changes))
 
     def with_violation(self, violation: StoredViolation | None) -> Case:
-        """Return a copy with this violation. Without one, the copy has no builds either."""
+        """Return a copy with this violation. It is not `known`. Without a violation, it has no builds either."""
         if violation is None:
-            return msgspec.structs.replace(self, violation=None, build=None, measured_on=None)
-        return msgspec.structs.replace(self, violation=violation)
+            return msgspec.structs.replace(self, violation=None, known=None, build=None, measured_on=None)
+        return msgspec.structs.replace(self, violation=violation, known=None)
 
     def with_timeout_scale(self, timeout_scale: float | None) -> Case:
         return msgspec.structs.replace(self, settings=self.settings.with_timeout_scale(timeout_scale))
@@ -394,9 +396,11 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
     def to_json(self) -> bytes:
         """Return JSON with one round, step or fault per line, and only the settings that differ from their defaults."""
         fields = msgspec.to_builtins(self)
-        own_lines = ("violation", "settings", "body", "found", *BUILD_FIELDS)
+        own_lines = ("known", "violation", "settings", "body", "found", *BUILD_FIELDS)
         head = {name: value for name, value in fields.items() if name not in own_lines and value is not None}
         start = msgspec.json.encode(head).removesuffix(b"}")
+        if self.known is not None:
+            start += b',\n"known": %s' % msgspec.json.encode(self.known)
         if self.violation:
             start += b',\n"violation": %s' % msgspec.json.encode(self.violation)
         settings = changed_fields(self.settings)

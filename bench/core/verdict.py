@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
-from bench.core.violation import FailureSignature, Place, Precondition, is_covered
+from bench.core.violation import Causes, FailureSignature, Place, Precondition, is_covered
 from faults.arguments import convert_fields
 
 NO_BENCH_FAILURE = "no_bench_failure"
@@ -193,6 +193,8 @@ class CheckResult:
     """The events that another run needs to reproduce the violation. The bench sets it."""
     cause_hash: str = field(default="", compare=False)
     """For an outage, a hash of the nodes' own error, or else of their stuck threads, if known. The bench sets it."""
+    causes: Causes | None = field(default=None, compare=False)
+    """The causes by which a search recognizes a known finding. The bench sets them."""
     place: Place | None = field(default=None, compare=False)
     """For an exception in a test, the statement at which it was raised. The bench sets it."""
 

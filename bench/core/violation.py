@@ -136,6 +136,23 @@ class Precondition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
         return ", and ".join(clauses) or "the run finished"
 
 
+class Causes(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """What distinguishes a violation from others with its symptom. Texts are hashed, because they may hold a secret."""
+
+    message: str = ""
+    """A crash's message, the error that clients got during an outage, or a failed assertion."""
+    frame: str = ""
+    """The innermost function of a crash."""
+    stacks: tuple[str, ...] = ()
+    """The stacks at which the nodes of an outage or a hung shutdown were stuck."""
+    logged: tuple[str, ...] = ()
+    """The errors that the nodes kept logging during an outage."""
+    scope: str = ""
+    """Whether an outage had "one node" or "several nodes". It is no hash."""
+    step: str = ""
+    """The activity and the step of the sweep that caused the violation, if any. It is no hash."""
+
+
 class StoredViolation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
     """The violation that a case or a generated test looks for, and how often it has reproduced.
 
@@ -150,6 +167,8 @@ class StoredViolation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
     """If the case file has none, the bench infers one when loading it."""
     cause_hash: str = ""
     """For an outage, a hash of the nodes' error or stack. An outage without a fault is the same one if it has that."""
+    causes: Causes = Causes()
+    """The causes by which a search recognizes a known finding. The bench sets them."""
     round: str = ""
     """The round whose precondition an attempt must meet, if the case has rounds."""
     needs_precondition: bool = True

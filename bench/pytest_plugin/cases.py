@@ -2,6 +2,7 @@
 
 import itertools
 import sys
+import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -14,7 +15,7 @@ from msgspec.structs import replace
 from bench.core.case import Case, LoadSize, PlannedRound, Rounds, ValueBytes, Writers, refuse_long_case, refuse_too_many
 from bench.core.errors import UnsupportedError
 from bench.core.steps import Steps
-from bench.core.verdict import Verdict, count_waivers
+from bench.core.verdict import Verdict, count_waivers, distinct_violations
 from bench.core.violation import StoredViolation
 from bench.pytest_plugin import reporting, runs
 from bench.pytest_plugin.durations import DURATIONS
@@ -24,9 +25,12 @@ from bench.pytest_plugin.time_limits import uncaptured
 from bench.replays import case_file
 from bench.replays.answers import answer_lines
 from bench.replays.case_attempts import REPRODUCTION_ATTEMPTS, CaseAttempts, retry, why_inconclusive
+from bench.replays.known import has_other_cause
 from bench.replays.rates import without_rate
 from bench.replays.reproduction import Purpose, ReplayOutcome
-from bench.replays.violations import find_in
+from bench.replays.violations import find_in, stored_violation
+from bench.report import terminal
+from bench.report.failure_causes import with_causes
 from bench.runs.result import Run, worst_run
 from bench.runs.runner import run_case
 from bench.runs.specs import LEFT_OUT, RunSpec, Test, WrittenSteps
@@ -189,7 +193,10 @@ def _replay(item: pytest.Item, case: Case, backend: str, needed_round: str = "",
 
 
 def _verify(item: pytest.Item, case: Case, backend: str, run_once: Callable[[Case], Run], at_least: int) -> None:
-    """Pass the test if the case's violation is not seen, fail it at a violation or an error, and otherwise skip it."""
+    """Pass the test if the case's violation is not seen, fail it at a violation or an error, and otherwise skip it.
+
+    A case that is marked as known is an expected failure, unless a run has another violation.
+    """
     if backend == "live":
         attempts = CaseAttempts(case, Purpose.REGRESSION_TEST, min_passes=at_least)
         for run in attempts.run_all(run_once):
@@ -202,12 +209,31 @@ def _verify(item: pytest.Item, case: Case, backend: str, run_once: Callable[[Cas
     summary = "\n".join(map(printable, lines))
     item.add_report_section("call", "replay", summary)
     failed = attempts.failed or attempts.errors
-    _report(item, attempts.runs, (failed or attempts.runs)[-1], may_fail=bool(failed))
+    is_expected = bool(attempts.failed) and all(_has_only_known(run, case) for run in attempts.failed)
+    _report(item, attempts.runs, (failed or attempts.runs)[-1], may_fail=bool(failed) and not is_expected)
+    if is_expected:
+        pytest.xfail(printable(f"known: {case.known}"))
     if attempts.reproduction.outcome is not ReplayOutcome.NOT_SEEN:
         raise UnsupportedError(summary)
     if why_unknown := runs.report_unknown(attempts.runs[-1]):
         raise UnsupportedError(why_unknown)
     item.user_properties.append(("cluster_note", printable(lines[0])))
+    if case.known is not None:
+        advice = f"to see whether it is fixed, run: {terminal.command('replay', item.path, '--system', case.system)}"
+        warnings.warn(printable(f"the known finding was not seen ({case.known}); {advice}"), stacklevel=1)
+
+
+def _has_only_known(run: Run, case: Case) -> bool:
+    """Return whether the case is marked as known, and the failed run has its violation and no other failure."""
+    if case.known is None or case.violation is None or any(each.verdict is Verdict.ERROR for each in run.results):
+        return False
+    results = with_causes(run).results
+    own = find_in(results, case.violation)
+    others = (each for each in distinct_violations(results) if each is not own)
+    # One bug often fails several safety checks, of which any may come first.
+    if own is None or any(not each.verdict is own.verdict is Verdict.INVALID for each in others):
+        return False
+    return not has_other_cause(case.violation, stored_violation(own, run.coverage))
 
 
 def _run_once(item: pytest.Item, backend: str, numbers: Iterator[int], case: Case, **options: Any) -> Run:

@@ -71,7 +71,7 @@ def read(file: Path) -> Case:
         raise UserError(f"{file}: {error}") from error
     violation = case.violation
     if violation and violation.precondition is None:
-        return case.with_violation(replace(violation, precondition=assumed_precondition(case, violation)))
+        return replace(case, violation=replace(violation, precondition=assumed_precondition(case, violation)))
     return case
 
 

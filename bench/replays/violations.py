@@ -3,16 +3,21 @@
 from collections.abc import Collection, Iterable, Sequence
 from typing import Any
 
+from msgspec.structs import replace
+
 from bench.core.analysis.periods import likely_round
 from bench.core.coverage import Coverage, RoundResult
 from bench.core.verdict import Anomaly, CheckResult, Verdict, by_precedence, signature
-from bench.core.violation import CONNECTED, ISOLATED, StoredViolation, is_covered
+from bench.core.violation import CONNECTED, ISOLATED, Causes, StoredViolation, is_covered
 
 
 def stored_violation(result: CheckResult, coverage: Coverage, ignored: Collection[str] = ()) -> StoredViolation:
     """Convert a violation to the form that a case file stores. `coverage` supplies the round that likely caused it."""
     likely = likely_round(result, coverage.rounds)
     name = likely.round.name if likely else ""
+    causes = result.causes or Causes()
+    if likely and likely.step:
+        causes = replace(causes, step=f"{name.partition('[')[0]} at {likely.round.point}")
     verdict: Any = result.verdict.value
     return StoredViolation(
         verdict=verdict,
@@ -20,6 +25,7 @@ def stored_violation(result: CheckResult, coverage: Coverage, ignored: Collectio
         reason=result.reason,
         precondition=result.precondition,
         cause_hash=result.cause_hash,
+        causes=causes,
         round=name,
         needs_precondition=needs_precondition([coverage], name, default=True),
         ignored=tuple(ignored),

@@ -20,6 +20,7 @@ PANIC_WINDOW_S = 5
 """A panic explains a crash only if it comes within this time of the process's last line."""
 FRAME = re.compile(r"\s+at ")
 PYTHON_LIBRARY_FRAME = re.compile(r'  File ".*/lib/python3[.\d]*/(?!\w+-packages/)')
+RUST_PLACE = "panicked at "
 RUST_RUNTIME_FRAME = re.compile(r"\s*\d+: +(0x\w+ - )?(<?(std|core|alloc)::|_*rust(_begin|c\b)|<\S+ as core::)")
 
 
@@ -54,7 +55,7 @@ def _without_rust_runtime(lines: Iterable[LogLine]) -> Iterator[LogLine]:
     is_dropped = False
     is_message_next = False
     for line in lines:
-        _, is_panic, place = line.message.partition("panicked at ")
+        _, is_panic, place = line.message.partition(RUST_PLACE)
         if is_panic:
             is_dropped = place in panics
             panics.add(place)

@@ -2,6 +2,7 @@
 
 * `cases` generates the case of each seed: rounds on one cluster of real processes.
   `selection` chooses the rounds that apply, and `order` picks a case's next round.
+  `memory` has the attempts of earlier searches, and `budget` says whether a round fits into the time.
 * `case_runner` runs one case, and returns its `case_result`. `context` decides how long that case runs.
 * `explore` runs many `seeds` on many workers, and adds each case to the `search_result`, which is stored for --resume.
   `progress` tracks running and finished cases, and keeps the violations of cases that never return a result.

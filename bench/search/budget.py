@@ -5,8 +5,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from functools import cached_property
 
+from bench.core.analysis.backoff import ABANDON_S
 from bench.core.case import PlannedRound
-from bench.scenarios.rounds import SWEEPS
+from bench.scenarios.rounds import ROUNDS, SWEEPS
 from bench.search.memory import Memory
 from faults.unpatched import time
 
@@ -43,11 +44,15 @@ class Budget:
         return not self.is_over and time.time() + needed_s <= self.ends_at + OVERRUN_S
 
     def expected_s(self, planned: PlannedRound) -> float:
-        """Return the usual duration of this step or pair, or else of its round, or else a cautious guess."""
+        """Return the usual duration of this step or pair, or else of its round, or else a cautious guess.
+
+        A node may take `ABANDON_S` to give up a stranded connection, and no heal shortens that wait.
+        """
         own_s = self.memory.duration_s(str(planned))
         plain_s = self.memory.duration_s(planned.name)
         if plain_s is None:
-            plain_s = UNTIMED_FACTOR * self._typical_s
+            may_be_silent = planned.name in ROUNDS and "strand" in ROUNDS[planned.name].needs
+            plain_s = UNTIMED_FACTOR * self._typical_s + (ABANDON_S if may_be_silent else 0)
         return own_s or plain_s + (self._typical_s if planned.modifier else 0)
 
     @cached_property

@@ -3,6 +3,8 @@
 from pathlib import Path
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from bench.core.case import Case, Rounds
 from bench.core.verdict import Visibility
 from bench.replays import case_file
@@ -37,6 +39,6 @@ def find_case(source: str, options: CaseOptions, round_file: str | None) -> tupl
     is_other_disk = options.disk not in (None, case.settings.disk or "ext4")
     is_other_scale = options.timeout_scale not in (None, case.settings.timeout_scale)
     if is_other_disk or is_other_scale or options.visibility not in (None, visibility):
-        case = without_rate(case)  # It was measured under other conditions.
+        case = replace(without_rate(case), known=case.known)  # It was measured under other conditions.
     options = options._replace(system=SystemSpec.parse(case.system), visibility=options.visibility or visibility)
     return case.with_timeout_scale(options.timeout_scale).with_disk(options.disk), name, options

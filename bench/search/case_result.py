@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from bench.core.build import Build
@@ -10,6 +10,7 @@ from bench.core.case import Case
 from bench.core.coverage import Coverage
 from bench.core.verdict import CheckResult, Verdict, distinct_violations, signature
 from bench.core.violation import StoredViolation
+from bench.replays.known import KnownFinding, find_known
 from bench.replays.violations import find_in, stored_violation
 from bench.runs.result import Run
 from bench.search.context import CaseEvent
@@ -110,6 +111,10 @@ class CaseResult:
             return next(iter(self.by_signature()), None)
         result = find_in(self.run.results, wanted) if self.run else None
         return replace(self, ignored=wanted.ignored).with_only(result) if result else None
+
+    def known_as(self, findings: Iterable[KnownFinding]) -> KnownFinding | None:
+        """Return the known finding that covers the violation which this failure's case stores, or None."""
+        return find_known(findings, self.case.violation) if self.case.violation else None
 
     @property
     def wanted(self) -> StoredViolation:

@@ -20,6 +20,7 @@ from bench.replays.build import build_of_cases
 from bench.replays.case_attempts import REPRODUCTION_ATTEMPTS
 from bench.replays.project import Project
 from bench.replays.violations import find_in
+from bench.report.failure_causes import with_causes
 from bench.runs import store
 from bench.runs.private_files import write_atomically
 from bench.runs.result import Run
@@ -108,6 +109,7 @@ class CaseRunner:
             run = self.record(case, on_stored=on_stored)
         if run.verdict in (Verdict.VALID, Verdict.SKIPPED) and not self.keep_all:
             store.remove(run.folder)
+        run = with_causes(run)
         result = CaseResult.of(run.executed_case(case) if self.search else case, run, self.build_of(case))
         if self.search:
             result = result.with_ignored(self.search.ignored)

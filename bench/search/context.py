@@ -1,7 +1,7 @@
 """The state and events that a search shares with a running case, and the rules for when that case ends."""
 
 import math
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -25,7 +25,6 @@ from bench.report.brief import early_brief
 from bench.runs.specs import LIMIT_S, RunSpec
 from bench.search.budget import Budget
 from bench.search.memory import Memory
-from bench.search.order import Order
 from bench.search.selection import OPENING_ROUNDS, RoundSpec
 from bench.search.sweeps import Executions, Slices, SweptSteps
 from faults.unpatched import time
@@ -62,7 +61,7 @@ class CaseEvent(NamedTuple):
     """A violation that the case has just proven."""
     rounds: tuple[RoundEnded, ...] = ()
     """The rounds up to that violation, so that it can be replayed even if the case never ends."""
-    is_known: bool = False
+    is_repeat: bool = False
     """Whether the search already has the violation behind `verdict`, from this case or another."""
     ended: RoundEnded | None = None
     """The round or the step of a sweep that has just ended."""
@@ -90,11 +89,30 @@ def with_events(earlier: Executions, events: Iterable[CaseEvent]) -> Executions:
     return executions
 
 
+RoundOrder = Callable[
+    [
+        Rounds,
+        int,
+        Callable[[], bool],
+        Callable[[], Executions],
+        Callable[[], Iterable[PlannedRound]],
+        Callable[[], Budget],
+        Callable[[str], None],
+    ],
+    Iterator[PlannedRound],
+]
+"""Chooses a case's rounds, each after the previous one has ended.
+
+It receives the body, the seed, a predicate for whether the case goes on, `SearchContext.executions`, the case's
+`Slices`, `SearchContext.budget`, and a function to call with each round that is due but does not fit.
+"""
+
+
 @dataclass(frozen=True)
 class SearchContext:
     """A search's deadline, its order of rounds, and what its other cases have run."""
 
-    order: Order
+    order: RoundOrder
     ends_at: float = math.inf
     """The time after which only a case's first round begins, in seconds since the epoch."""
     points: tuple[tuple[str, str], ...] = ()
@@ -107,10 +125,14 @@ class SearchContext:
     found: frozenset[str] = frozenset()
     """The failure signatures reported before `position`."""
     ignored: tuple[str, ...] = ()
+    known_verdicts: frozenset[str] = frozenset()
+    """The verdicts of the known findings. Whether such a violation is new is decided only when its case has ended."""
     rounds: tuple[RoundSpec, ...] = ()
     """The rounds of the search, among which `Slices` finds the sweeps."""
     swept_earlier: SweptSteps = field(default_factory=SweptSteps)
     """The steps of sweeps in `events[:position]`, and from before --resume."""
+    remembered: Memory = field(default_factory=Memory)
+    """The attempts of earlier searches."""
     timed_earlier: Memory = field(default_factory=Memory)
     """The durations of the rounds in `events[:position]`, and in earlier searches."""
 
@@ -128,19 +150,22 @@ class SearchContext:
         )
 
     def _report_if_new(self, seed: int, folder: Path, evidence: Evidence, found: CheckResult) -> None:
-        """Report a violation and its explanation to the search mid-run, unless it is known or --ignore may cover it."""
+        """Report a violation and its explanation to the search mid-run, unless it has that or --ignore may cover it."""
         name = str(found.signature)
         # The recovery phase may rename an anomaly.
         may_be_ignored = found.anomaly and any(other.startswith(tuple(Anomaly)) for other in self.ignored)
-        if is_covered(name, self.ignored) or may_be_ignored or self.has_found(name):
+        if is_covered(name, self.ignored) or may_be_ignored or self.has_found(found):
             return
         rounds = tuple(evidence.records(RoundEnded))
         self.events.append(CaseEvent(seed, CHECKS, found.verdict, 0.0, violation=found, rounds=rounds))
-        self.events.append(CaseEvent(seed, CHECKS, seconds=0.0, explanation=early_brief(folder, evidence, found)))
+        if found.verdict not in self.known_verdicts:
+            self.events.append(CaseEvent(seed, CHECKS, seconds=0.0, explanation=early_brief(folder, evidence, found)))
 
-    def has_found(self, name: str) -> bool:
+    def has_found(self, violation: CheckResult) -> bool:
+        if violation.verdict in self.known_verdicts:  # Its signature may stand for a known and for a new bug.
+            return False
         found = self.found | {event.signature for event in self.events[self.position :]}
-        return finding_of(name, found) in found
+        return finding_of(str(violation.signature), found) in found
 
     def has_other_case(self, seed: int) -> bool:
         """Return whether this seed's case shares the machine: another has begun a round or phase since its launch."""
@@ -158,7 +183,7 @@ class SearchContext:
 
     def slices(self, body: Rounds, recovery_s: float = 0.0) -> Slices:
         budget = partial(self.budget, recovery_s)
-        return Slices(self.rounds, body, self.executions, self.swept, budget, self.order.memory)
+        return Slices(self.rounds, body, self.executions, self.swept, budget, self.remembered)
 
     def _ended_rounds(self) -> list[RoundEnded]:
         return [event.ended for event in self.events[self.position :] if event.ended]
@@ -315,5 +340,5 @@ class SearchRoundRunner(RoundRunner):
             found for found in self._fail_fast.violations if not is_covered(str(found.signature), search.ignored)
         )
         if worst := next(counting, None):
-            event = event._replace(verdict=worst.verdict, is_known=search.has_found(str(worst.signature)))
+            event = event._replace(verdict=worst.verdict, is_repeat=search.has_found(worst))
         search.events.append(event)

@@ -16,6 +16,7 @@ from bench.core.case import Case
 from bench.core.coverage import RoundResult
 from bench.core.verdict import Verdict
 from bench.replays import case_file
+from bench.replays.known import KnownFinding
 from bench.runs.manifest import code_digest
 from bench.search import memory
 from bench.search.budget import typical_s
@@ -27,7 +28,7 @@ from bench.search.dask_cluster import RemoteRunner, dask_workers, receive, why_i
 from bench.search.order import Order
 from bench.search.pool import POLL_S, WorkerPool
 from bench.search.progress import CaseAttempt, RoundProgress, Totals
-from bench.search.search_result import SearchResult, last_seeds, read
+from bench.search.search_result import SearchResult, known_key, last_seeds, read
 from bench.search.seeds import Ranges, count, difference, random_seeds, ranges_of, union
 from bench.search.shrink import size
 from bench.search.sweeps import SweptSteps
@@ -50,9 +51,9 @@ class Search:
     """A random search that runs one generated case for each of `seeds`. Creating it saves its initial result.
 
     It records each kind of crash and outage, and ends at the first INVALID unless `keep_going`. The `ignored` failure
-    signatures are only counted. It replaces the stored result of the same search, or with `resume` adds to it. `result`
-    includes the cases from before --resume, and `totals` does not. Without `seeds`, it draws new ones, or with `resume`
-    takes those of the last such search.
+    signatures and the `known` findings are only counted. It replaces the stored result of the same search, or with
+    `resume` adds to it. `result` includes the cases from before --resume, and `totals` does not. Without `seeds`, it
+    draws new ones, or with `resume` takes those of the last such search.
     """
 
     def __init__(
@@ -64,7 +65,10 @@ class Search:
         keep_going: bool = False,
         resume: bool = False,
         ignored: tuple[str, ...] = (),
+        known: tuple[KnownFinding, ...] = (),
     ) -> None:
+        self.known = known
+        self._known_verdicts = frozenset(finding.violation.verdict for finding in known)
         self.space = space
         self.runner = runner
         self.keep_going = keep_going
@@ -82,13 +86,14 @@ class Search:
             space=space,
             seeds=seeds or random_seeds(),
             ignored=ignored,
+            known=frozenset(map(known_key, known)),
             swept=SweptSteps({family: (steps,) for family, steps in self._remembered.steps.items()}),
         )
         if resume and not seeds:
             self.result.seeds = last_seeds(self.result, runner.runs) or self.result.seeds
         file = self.result.file(runner.runs)
         if resume and file.exists():
-            self.result = self.result.resumed_from(read(file))
+            self.result = self.result.resumed_from(read(file), known)
         self.result.save(runner.runs)
 
         self.done_earlier = self.result.done
@@ -191,8 +196,8 @@ class Search:
                 self.result.save(self.runner.runs)
 
     def _add_result(self, result: CaseResult, workers: WorkerPool) -> None:
-        self.result.add(result, announced=self.proven)
-        self.totals.add(result)
+        self.result.add(result, announced=self.proven, known=self.known)
+        self.totals.add(result, self.known)
         self._attempts[result.case.seed, result.attempt].result = result
         workers.events.extend(self._penalties(result))
         if result.is_decided:  # The rounds of any other case were not checked, and are still due.
@@ -204,7 +209,7 @@ class Search:
     def _read_events(self, workers: WorkerPool, running: Collection[int]) -> None:
         rounds = {spec.name for spec in self.space.rounds}
         for event in self.activities.read(workers.events, running):
-            if event.verdict and not event.is_known:
+            if event.verdict and not event.is_repeat:
                 self._attempts[event.seed, event.attempt].events.append(event)
             if event.ended:
                 self._swept = self._swept.with_rounds([event.ended], self.space.rounds)
@@ -213,7 +218,7 @@ class Search:
                 self.totals.too_long.add(event.too_long)
             if event.explanation:
                 self._explanations.append(event)
-            if event.signature:
+            if event.signature and event.verdict not in self._known_verdicts:
                 self.proven.setdefault(event.signature, event)
                 self.totals.note_found(event.signature)
             if event.is_idle:
@@ -270,7 +275,8 @@ class Search:
                     self._add_result(results[-1], workers)
             self._read_events(workers, running.values())
             yield results
-            is_report_due = any(event.seed in running.values() for event in self.proven.values())
+            reported = (event for attempt in self._attempts.values() for event in attempt.events if event.violation)
+            is_report_due = any(event.seed in running.values() for event in reported)
             if self.has_stopped and not is_report_due:
                 return
             left_s = deadline_s - time.monotonic()
@@ -305,8 +311,10 @@ class Search:
             earlier=self.activities.executions,
             found=frozenset((*self.result.failures, *self.proven)),
             ignored=self.result.ignored,
+            known_verdicts=self._known_verdicts,
             rounds=self.space.rounds,
             swept_earlier=self._swept,
+            remembered=self._remembered,
             timed_earlier=self._timed,
         )
         if workers.dask_topic is None:

@@ -2,11 +2,12 @@
 
 import time
 from collections import Counter
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 
 from bench.core.verdict import Verdict
 from bench.core.violation import is_covered
+from bench.replays.known import KnownFinding
 from bench.runs.result import Run
 from bench.search.case_result import CaseResult
 from bench.search.context import CaseEvent, with_events
@@ -103,19 +104,20 @@ class Totals:
         self.returned: Ranges = ()
         self.executed: list[CaseResult] = []
         self.failed: list[CaseResult] = []
-        """The results with a violation, one for each run and failure signature."""
+        """The results with a violation that is not known, one for each run and failure signature."""
         self.found_s: dict[str, float] = {}
         """The seconds until each failure signature was first reported."""
         self.too_long: set[str] = set()
         """The rounds that were due at some time, but did not fit."""
         self._began_s = time.monotonic()
 
-    def add(self, result: CaseResult) -> None:
+    def add(self, result: CaseResult, known: Sequence[KnownFinding] = ()) -> None:
         self.returned = union(self.returned, ranges_of([result.case.seed]))
         self.executed.append(result)
         for failure in result.by_signature():
-            self.failed.append(failure)
-            self.note_found(failure.signature)
+            if not failure.known_as(known):
+                self.failed.append(failure)
+                self.note_found(failure.signature)
 
     def note_found(self, signature: str) -> None:
         self.found_s.setdefault(signature, time.monotonic() - self._began_s)

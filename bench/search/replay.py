@@ -86,6 +86,8 @@ class Replay:
         self._count = options.attempts or (REPRODUCTION_ATTEMPTS if options.keep else 1)
         self.attempts: CaseAttempts | None = None
         """The attempts of a VERIFY replay, once it has begun."""
+        self.is_marked = False
+        """Whether the case is marked as a known finding."""
         self.is_known_to_fail = self._bug is not None
         """Whether the source has failed on real processes. Only its `attempts` can then confirm a fix."""
         if self._bug and self._bug.file.suffix == ".py":
@@ -103,9 +105,11 @@ class Replay:
         elif source.isidentifier() and source != "last" and not (Path(source).exists() or (FINDINGS / source).exists()):
             raise UserError(f"there is no bug or run {source!r}; `list --bugs` lists the bugs, and `runs` the runs")
         case, name, self._case_options = find_case(origin, self._case_options, self._options.round_file)
+        self.is_marked = case.known is not None
         self._name = source if self._bug else name
         if self._options.repeat and isinstance(case.body, Rounds):
             refuse_too_many("round", len(case.body.rounds), self._options.repeat)
+        case = case.with_violation(case.violation)  # The copy in a new run covers nothing.
         self._case = with_repeat(case, self._options.repeat) if self._options.repeat else case
         if case.violation or _is_failed_live_run(origin) or Path(origin).resolve().is_relative_to(FINDINGS):
             self.is_known_to_fail = True

@@ -13,7 +13,7 @@ import contextlib
 import hashlib
 import itertools
 import math
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -26,6 +26,7 @@ from bench.core.schedule import Schedule
 from bench.core.secrets import Secrets
 from bench.core.verdict import Verdict, worst
 from bench.core.violation import finding_of, is_covered
+from bench.replays.known import KnownFinding
 from bench.runs import store
 from bench.runs.private_files import write_atomically
 from bench.search.case_result import CaseResult
@@ -74,6 +75,8 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     failing_seeds: dict[str, Ranges] = {}
     ignored: tuple[str, ...] = ()
     """The signatures passed to --ignore. They appear in `failures`, but do not affect the verdict."""
+    known: frozenset[str] = frozenset()
+    """The `known_key` of each known finding. Its failures have that key in place of a signature, and no verdict."""
     faults_hit: frozenset[str] = frozenset()
     """The kinds of faults that took effect in finished cases."""
     preconditions_met: frozenset[str] = frozenset()
@@ -171,8 +174,8 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 
     @property
     def signatures(self) -> list[str]:
-        """The failure signatures that are not ignored, the worst first."""
-        signatures = (signature for signature in self.failures if not is_covered(signature, self.ignored))
+        """The failure signatures that are neither known nor ignored, the worst first."""
+        signatures = (name for name in self.failures if name not in self.known and not is_covered(name, self.ignored))
         return sorted(signatures, key=lambda signature: (self.failures[signature].result.verdict.rank, signature))
 
     def ignored_cases(self) -> dict[str, int]:
@@ -195,7 +198,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 
     # Updates
 
-    def add(self, result: CaseResult, announced: Collection[str] = ()) -> None:
+    def add(self, result: CaseResult, announced: Collection[str] = (), known: Sequence[KnownFinding] = ()) -> None:
         """Count a finished case. A signature that was `announced` stays its own finding, so that it gets a report."""
         seed = ranges_of([result.case.seed])
         if result.error and not self.error:
@@ -205,14 +208,11 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
             return
         for failure in result.by_signature():
             signature = failure.signature
-            if signature not in announced and not is_covered(signature, self.ignored):
+            if finding := failure.known_as(known):
+                signature = known_key(finding)
+            elif signature not in announced and not is_covered(signature, self.ignored):
                 signature = finding_of(signature, self.failures)
-            candidates = [self.failures.get(signature, failure)]
-            if signature == failure.signature:
-                candidates.append(failure)
-            smallest = min(candidates, key=lambda failed: (size(failed.case), not failed.is_shrunk, failed.case.seed))
-            self.failing_seeds[signature] = union(self.failing_seeds.get(signature, ()), seed)
-            self.failures[signature] = smallest
+            self.add_failure(signature, failure, seed)
         self.faults_hit |= set(result.coverage.hit)
         self.preconditions_met |= {planned.name for planned in result.coverage.preconditions_met}
         self.swept = self.swept.with_rounds(result.coverage.rounds, self.space.rounds)
@@ -226,6 +226,15 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
                 self.rounds_run[variation] = (executions + 1, 0.0)
         self.done = union(self.done, seed)  # Last, so that Ctrl-C cannot leave a seed done without its violation.
         self.unknown = difference(self.unknown, self.done)
+
+    def add_failure(self, signature: str, failure: CaseResult, seeds: Ranges) -> None:
+        """Count the seeds under this signature, and keep the failure if it is the smallest that has that very one."""
+        candidates = [self.failures.get(signature, failure)]
+        if signature == failure.signature:
+            candidates.append(failure)
+        smallest = min(candidates, key=lambda failed: (size(failed.case), not failed.is_shrunk, failed.case.seed))
+        self.failing_seeds[signature] = union(self.failing_seeds.get(signature, ()), seeds)
+        self.failures[signature] = smallest
 
     def with_attempts(self, attempts: Iterable[CaseAttempt], build_of: Callable[[Case], Build | None]) -> SearchResult:
         """Return a copy that adds the violations which cases reported mid-run, but which their final results lack."""
@@ -241,11 +250,21 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
                 total.failures.setdefault(signature, failure)  # A finished case has more evidence.
         return total
 
-    def resumed_from(self, earlier: SearchResult) -> SearchResult:
-        """Return the `earlier` result for --resume to continue, with this command's system path and --ignore list."""
+    def resumed_from(self, earlier: SearchResult, known: Sequence[KnownFinding] = ()) -> SearchResult:
+        """Return the `earlier` result for --resume to continue, with this command's system path, --ignore and --known.
+
+        A finding may have been marked since, or may have lost its mark.
+        """
+        resumed = msgspec.structs.replace(
+            earlier, space=self.space, failures={}, failing_seeds={}, ignored=self.ignored, known=self.known
+        )
         system = str(self.space.system)  # The earlier command may have had the system config elsewhere.
-        failures = {name: replace(failure, case=failure.case.on(system)) for name, failure in earlier.failures.items()}
-        return msgspec.structs.replace(earlier, space=self.space, failures=failures, ignored=self.ignored)
+        for name, failure in earlier.failures.items():
+            signature = failure.signature if name in earlier.known else name
+            if finding := failure.known_as(known):
+                signature = known_key(finding)
+            resumed.add_failure(signature, replace(failure, case=failure.case.on(system)), earlier.failing_seeds[name])
+        return resumed
 
     # Storage
 
@@ -274,6 +293,10 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         failing_seeds = {signature: self.failing_seeds[signature] for signature in failures}
         stored = msgspec.structs.replace(self, failures=failures, failing_seeds=failing_seeds)
         write_atomically(file, msgspec.json.encode(stored, order="deterministic") + b"\n", secrets)
+
+
+def known_key(finding: KnownFinding) -> str:
+    return f"known as {finding.name}"
 
 
 class _Seeds(msgspec.Struct):

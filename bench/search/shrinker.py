@@ -52,31 +52,32 @@ HOPELESS_LEAD = 2
 
 
 class OtherViolations:
-    """Reports each kind of violation that an attempt proves beside the `known` ones, and adds it to the `search`."""
+    """Reports each kind of violation that an attempt proves beside the `seen` ones, and adds it to the `search`."""
 
-    def __init__(self, out: Console, known: Iterable[StoredViolation], search: Search | None = None) -> None:
+    def __init__(self, out: Console, seen: Iterable[StoredViolation], search: Search | None = None) -> None:
         self._out = out
-        self.known = list(known)
+        self.seen = list(seen)
         self._search = search
 
     def __call__(self, attempt: CaseResult) -> None:
-        ignored = {name for violation in self.known for name in violation.ignored}
+        ignored = {name for violation in self.seen for name in violation.ignored}
         if self._search:
             ignored = set(self._search.result.ignored)
         for failure in attempt.with_ignored(sorted(ignored)).by_signature():
-            if not (is_covered(failure.signature, ignored) or self._is_known(failure.result)):
+            is_known = self._search and failure.known_as(self._search.known)
+            if not (is_known or is_covered(failure.signature, ignored) or self._is_seen(failure.result)):
                 self._report(failure)
 
-    def _is_known(self, found: CheckResult) -> bool:
+    def _is_seen(self, found: CheckResult) -> bool:
         # A cancelled attempt lacks the final reads, which would tell a lost write from a stale read.
         readings = [found]
         if found.anomaly is Anomaly.LOST_OR_STALE and found.signature:
             for symptom in (Anomaly.LOST_WRITE, Anomaly.STALE_READ):
                 readings.append(replace(found, signature=found.signature._replace(symptom=symptom)))
-        return any(find_in(readings, violation) for violation in self.known)
+        return any(find_in(readings, violation) for violation in self.seen)
 
     def _report(self, failure: CaseResult) -> None:
-        self.known.append(failure.wanted)
+        self.seen.append(failure.wanted)
         failure = replace(failure, case=structs.replace(failure.case, found=None))  # That case had the first violation.
         run = failure.finished_run
         if failure.result == run.decisive:  # `shrink` and `replay` of this run then look for this violation.
@@ -102,7 +103,7 @@ def failure_to_shrink(out: Console, runner: CaseRunner, case: Case, source: str,
     try:
         *_, last = follow(out, runner.reproduce(case, on_result=attempts.append))
         if failed := last.find_recurrence(kept):
-            others.known.append(failed.wanted)
+            others.seen.append(failed.wanted)
     finally:
         for attempt in attempts:
             others(attempt)
@@ -163,7 +164,7 @@ class Shrinker:
 
     def __init__(self, out: Console, runner: CaseRunner, failed: CaseResult, others: OtherViolations) -> None:
         self._out = out
-        others.known.append(failed.wanted)
+        others.seen.append(failed.wanted)
         self._run_all = partial(replace(runner, wanted=failed.wanted).run_all, on_result=self._note_attempt)
         self._others = others
         self._found = failed
@@ -326,13 +327,16 @@ def advice_if_rare(case: Case, system: SystemSpec) -> str:
 
 
 def as_test_hint(failed: CaseResult) -> str:
-    """Return a hint on turning this failure into a pytest test. For a run's secondary failure, save its case first."""
-    stored = failed.finished_run.stored
+    return terminal.as_test_line(source_of(failed))
+
+
+def source_of(failed: CaseResult) -> str:
+    """Return the run's ID or the file that stands for this failure's case. For a secondary failure, save that file."""
     if failed.result == failed.finished_run.decisive:
-        return terminal.as_test_line(stored.id)
+        return failed.finished_run.stored.id
     file = _file_of(failed)
     write_atomically(file, failed.case.to_json())
-    return terminal.as_test_line(str(terminal.relative_path(file)))
+    return str(terminal.relative_path(file))
 
 
 def _file_of(failed: CaseResult) -> Path:

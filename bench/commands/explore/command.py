@@ -18,10 +18,12 @@ from bench.commands.common.cases import case_options, ignore_option, json_option
 from bench.commands.common.errors import print_error
 from bench.commands.common.options import GoDuration, refuse, seeded_bug_option
 from bench.commands.explore.junit import JunitCase, writing_junit
+from bench.commands.explore.known import KnownReport
 from bench.commands.explore.summary import SearchReport
 from bench.core.case import Settings
 from bench.core.verdict import Verdict, Visibility
 from bench.replays.build import project_of
+from bench.replays.known import read_known
 from bench.report import terminal
 from bench.report.console import console, print_lines
 from bench.report.progress import showing
@@ -48,6 +50,7 @@ class ExploreOptions(NamedTuple):
     shrink_ms: int | None
     keep_going: bool
     ignored: tuple[str, ...]
+    known: Path | None
     resume: bool
     dask: str | None
     no_shrink: bool
@@ -78,6 +81,12 @@ class ExploreOptions(NamedTuple):
 @click.option("--shrink-for", "shrink_ms", type=GoDuration(), help="The time to shrink all findings; by default 4m.")
 @click.option("--keep-going", is_flag=True, help="Continue past INVALID. --dask implies this.")
 @ignore_option
+@click.option(
+    "--known",
+    type=click.Path(path_type=Path),
+    metavar="FOLDER",
+    help="Fail only for new findings. The command `known` adds a finding to the folder.",
+)
 @click.option("--resume", is_flag=True, help="Continue where the same command stopped, instead of starting anew.")
 @click.option("--dask", metavar="local|ADDRESS", help="Run the seeds on a Dask cluster.")
 @click.option("--no-shrink", is_flag=True, help="Report a failing case as it was found.")
@@ -104,7 +113,7 @@ def explore_command(shared: CaseOptions, **values: Any) -> None:
     if options.seeds is None:
         _print_progress(f"searching with the seeds {format_ranges(search.result.seeds)}")
     try:
-        with writing_junit(options.junit, lambda: _junit_cases(search)):
+        with writing_junit(options.junit, lambda: _junit_cases(search, options)):
             _run(search, options)
     except UserError as error:
         if not search.result.signatures:
@@ -131,7 +140,10 @@ def _prepare(shared: CaseOptions, options: ExploreOptions) -> Search:
     runner = runner.on_build(project_of(space.system), space.system)
     space = space.with_selection(names, known_rounds(runner.round_file), faults, options.nodes)
     keep_going = options.keep_going or options.dask is not None
-    return Search(space, runner, seeds, keep_going=keep_going, resume=options.resume, ignored=options.ignored)
+    known = read_known(options.known, space.system) if options.known else ()
+    return Search(
+        space, runner, seeds, keep_going=keep_going, resume=options.resume, ignored=options.ignored, known=known
+    )
 
 
 def _names(option: str) -> list[str]:
@@ -163,7 +175,7 @@ def _run(search: Search, options: ExploreOptions) -> None:
         if shrink_s and not options.no_shrink:
             shrink_failures(out, search, shrink_s)
     finally:
-        report = SearchReport(search, (ended_s or time.monotonic()) - began_s)
+        report = SearchReport(search, (ended_s or time.monotonic()) - began_s, options.known)
         page = report.write_page()
         print_lines(out, report.text(page, verbose=options.verbose))
         if options.verbose:
@@ -217,7 +229,7 @@ def _explore(out: Console, search: Search, options: ExploreOptions, limit_s: flo
 
 
 def _describe_progress(search: Search) -> str:
-    findings = counted(len(search.found), "finding")
+    findings = counted(len(search.found), "new finding" if search.known else "finding")
     begun = search.activities.count_begun([spec.name for spec in search.space.rounds])
     return f"exploring: {counted(begun, 'round')}, {findings}"
 
@@ -240,11 +252,19 @@ def _report_hint(search: Search, signature: str) -> str:
     return f"{label}: {terminal.relative_path(run.stored.report)}\n{as_test_hint(search.result.failures[signature])}"
 
 
-def _junit_cases(search: Search) -> Iterator[JunitCase]:
-    """Yield a JUnit test case for each failure signature or, if there is none, one for the whole search."""
+def _junit_cases(search: Search, options: ExploreOptions) -> Iterator[JunitCase]:
+    """Yield a JUnit test case for each failure signature or, if there is none, one for the whole search.
+
+    Each known finding is a skipped test case, as pytest writes an expected failure. A last case has their tally.
+    """
     result = search.result
     for signature in sorted(result.signatures):
         failure = result.failures[signature]
         yield JunitCase(signature, failure.result.verdict, failure.run, failure.result.reason)
     if not result.signatures:
         yield JunitCase("search", result.verdict, message=result.reason)
+    if options.known:
+        known = KnownReport(search)
+        for row in known.rows:
+            yield JunitCase(row.finding.name, Verdict.SKIPPED, message=row.text)
+        yield JunitCase("findings", Verdict.SKIPPED, message=known.tally)

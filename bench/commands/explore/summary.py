@@ -9,17 +9,19 @@ import os
 import shlex
 import urllib.parse
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 
 from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.commands.common.cases import run_as_json
+from bench.commands.explore.known import KnownReport
 from bench.core.coverage import Coverage
 from bench.core.secrets import Secrets
 from bench.core.verdict import CheckResult, Verdict
 from bench.core.violation import is_covered
+from bench.replays.known import why_cannot_cover
 from bench.report import terminal
 from bench.report.brief import ROWS, brief, height
 from bench.report.page import template
@@ -28,7 +30,7 @@ from bench.runs.private_files import write_atomically
 from bench.runs.store import CASE, SMALLEST
 from bench.search.explore import Search
 from bench.search.seeds import count, format_ranges
-from bench.search.shrinker import advice_if_rare, as_test_hint
+from bench.search.shrinker import advice_if_rare, source_of
 from bench.search.summary import STAND_IN, RoundRow, SearchSummary, detection_phase, failed_step
 from faults.phrases import counted, some_of
 
@@ -43,7 +45,7 @@ INDENT = " " * 8
 class _Finding:
     """The failures of a search that share one signature, represented by the smallest case."""
 
-    def __init__(self, search: Search, signature: str) -> None:
+    def __init__(self, search: Search, signature: str, known_folder: Path | None) -> None:
         self.signature = signature
         self.failure = search.result.failures[signature]
         self.name = self.failure.signature if is_covered(signature, [self.failure.signature]) else signature
@@ -53,6 +55,23 @@ class _Finding:
         self.report = str(self.failure.run.stored.report) if self.failure.run else ""
         """The path of the HTML report, or "" if no run is attached, as after --resume."""
         self._search = search
+        self._known_folder = known_folder
+
+    def _source(self) -> str:
+        return source_of(self.failure) if self.failure.run else str(terminal.relative_path(self.case_file))
+
+    def known_command(self) -> str:
+        """Return the command that marks the finding as known, or "" without --known or if it could cover nothing."""
+        violation = self.failure.case.violation
+        if self._known_folder is None or violation is None or why_cannot_cover(violation):
+            return ""
+        return terminal.command("known", Path(self._source()), str(self._known_folder), "NOTE")
+
+    def _exclusion_hint(self) -> str:
+        if command := self.known_command():
+            return f"to mark as known: {command}"
+        hint = f"to ignore: --ignore {shlex.quote(self.name)}"
+        return f"it has too little evidence of its cause to be marked as known; {hint}" if self._known_folder else hint
 
     def describe(self, rows: float) -> list[str]:
         """Explain the failure in about `rows` screen rows. With 0, the only evidence is operations and faults.
@@ -61,10 +80,7 @@ class _Finding:
         """
         run = self.failure.run
         replay = self.replay_command()
-        commands = [
-            as_test_hint(self.failure) if run else terminal.as_test_line(str(terminal.relative_path(self.case_file)))
-        ]
-        commands.append(f"to ignore: --ignore {shlex.quote(self.name)}")
+        commands = [terminal.as_test_line(self._source()), self._exclusion_hint()]
         has_report = run is not None and run.stored.report.exists()  # A run without one cannot be explained either.
         reference = "" if math.isinf(rows) else self._reference_to_evidence()
         if run and has_report and rows and not reference:
@@ -139,7 +155,9 @@ class _Finding:
             "reason": violation.reason,
             "notes": violation.notes + terminal.advice_of(violation),
             "report": self.report,
+            "run": str(self.failure.run.folder) if self.failure.run else "",
             "replay": self.replay_command(),
+            "mark_as_known": self.known_command(),
             "round": detection_phase(self.failure),
             "step": failed_step(self.failure),
             "seconds": round(self._search.totals.found_s.get(self.signature, 0), 1),
@@ -147,14 +165,15 @@ class _Finding:
 
 
 class SearchReport:
-    """The result of a search that has ended after `seconds`, as text, HTML and JSON."""
+    """The result of a search that has ended after `seconds`, as text, HTML and JSON. `known_folder` is --known."""
 
-    def __init__(self, search: Search, seconds: float) -> None:
+    def __init__(self, search: Search, seconds: float, known_folder: Path | None = None) -> None:
+        self._known = KnownReport(search) if known_folder else None
         self._search = search
         self._seconds = seconds
         self._result = search.result
         self._summary = SearchSummary(search)
-        self._findings = [_Finding(search, signature) for signature in search.result.signatures]
+        self._findings = [_Finding(search, signature, known_folder) for signature in search.result.signatures]
         found_s = search.totals.found_s
         self._findings.sort(key=lambda found: (found.failure.result.verdict.rank, found_s.get(found.signature, 0.0)))
 
@@ -162,16 +181,20 @@ class SearchReport:
         """Return the text for each failure signature, worst first, then the totals and the path of the HTML `page`."""
         summary = self.summary_text(verbose=verbose)
         summary += f"\nsummary: {terminal.relative_path(page)}"
-        if not self._findings:
-            return summary
         if hint := next(filter(None, (finding.shrink_hint() for finding in self._findings)), ""):
             summary += f"\n{hint}"
+        summary = "\n".join([summary, *self._known_lines()])
+        if not self._findings:
+            return summary
         worst, *others = self._findings
         rest = ["\n".join(finding.describe(math.inf if verbose else 0)) for finding in others]
         rest.append(summary)
         rows = math.inf if verbose else max(1, ROWS - height(rest) - len(rest))
         first = "\n".join(worst.describe(rows))
         return "\n" + "\n\n".join([first, *rest])
+
+    def _known_lines(self) -> Iterable[str]:
+        return self._known.lines() if self._known else ()
 
     def summary_text(self, *, verbose: bool = False) -> str:
         """Return the totals, and suggestions for testing more. `verbose` lists all rounds and all skips."""
@@ -223,7 +246,7 @@ class SearchReport:
         page = template("search.html").render(
             system=self._search.space.system,
             verdict=self._result.verdict,
-            totals=[*self._totals(is_whole=True), *_footer(self._summary.coverage)],
+            totals=[*self._totals(is_whole=True), *_footer(self._summary.coverage), *self._known_lines()],
             violations=violations,
             advice_of=terminal.advice_of,
             rounds=self._summary.rounds,
@@ -322,11 +345,13 @@ class SearchReport:
         It says "passed" and "failed" rather than naming verdicts, since the search's own verdict may precede it.
         """
         failed = [case for case in self._search.totals.executed if case.violation]
-        known = self._result.ignored
-        ignored = sum(all(is_covered(found.signature, known) for found in case.by_signature()) for case in failed)
+        new = [[each for each in case.by_signature() if not each.known_as(self._search.known)] for case in failed]
+        known = new.count([])
+        ignored = sum(all(is_covered(each.signature, self._result.ignored) for each in some) for some in new if some)
         by_result = {
             "passed": self._cases_by_verdict()[Verdict.VALID],
-            "failed": len(failed) - ignored,
+            "failed": len(failed) - known - ignored,
+            "with a known finding": known,
             "ignored": ignored,
             "without a verdict": count(self._search.unknown),
             "interrupted": count(self._search.totals.interrupted),
@@ -370,6 +395,7 @@ class SearchReport:
             "violation": violation,
             "search": self._overview_as_json(),
             "summary": self._summary_as_json(),
+            "known": self._known and self._known.as_json(),
             "page": str(page),
         }
 

@@ -5,6 +5,7 @@
 Everything is rendered from the cleaned copy, so no text is shortened, escaped or encoded before it is cleaned.
 `redaction` chooses the placeholders, `sources` copies the system config and the rounds, and `literals` finds
 the copies that may still have a secret. `issue` writes ISSUE.md, `script` writes replay.sh, and `folder` stores it all.
+`marked_case` cleans a single case in the same way, as a known finding.
 """
 
 import contextlib
@@ -26,7 +27,7 @@ from bench.report.export.folder import File, require_empty, write_whole
 from bench.report.export.issue import describe_replacements, issue
 from bench.report.export.literals import named_literals
 from bench.report.export.redaction import Redactor, map_texts
-from bench.report.export.sources import Source, copy_mode, read_sources, with_suspicions
+from bench.report.export.sources import Source, copy_mode, paths_not_copied, read_sources, with_suspicions
 from bench.report.log_excerpts import node_excerpt
 from bench.report.run_view import view_of
 from bench.runs import store
@@ -81,6 +82,10 @@ def export(run: StoredRun, folder: Path, *, with_logs: bool = False, with_suspec
     changes = {} if why_no_replay else changes_since(run.manifest)
     warnings = [CHANGES_UNKNOWN] if changes is None else list(_describe_changes(changes, redactor))
     gone = [redactor.clean_source(name) for name, change in (changes or {}).items() if change is Change.GONE]
+    unbuilt = []
+    if config and system.is_path and not why_no_replay:
+        paths = paths_not_copied(config, system.options, first_files(run.manifest)[SYSTEM])
+        unbuilt = [redactor.clean_source(path) for path in paths if path not in builds]
     config = _quotable(config, sources, copies, changes or {})
     if config and system.is_path:
         config = map_texts(config, lambda text, _: redactor.clean_source(text))
@@ -97,7 +102,8 @@ def export(run: StoredRun, folder: Path, *, with_logs: bool = False, with_suspec
             texts = {store.REPORT: page.page(view)}
             replay = script.Replay() if why_no_replay else script.replay_of(data)
             if replay.arguments:
-                texts[SCRIPT] = script.text(replay, [*(str(copy.name) for copy in left_out), *gone, *builds.values()])
+                lacking = [*(str(copy.name) for copy in left_out), *gone, *builds.values()]
+                texts[SCRIPT] = script.text(replay, lacking, unbuilt)
             files = {file: file.read_bytes() for file in sorted(Path().rglob("*")) if file.is_file()}
             replaced = _replacements(redactor, [*files.values(), *(source.content for source in kept)])
             texts[ISSUE] = issue(
@@ -107,6 +113,8 @@ def export(run: StoredRun, folder: Path, *, with_logs: bool = False, with_suspec
                 _first_content(OWN, copies),
                 **replay._asdict(),
                 builds=list(builds.values()),
+                unbuilt=unbuilt,
+                project=data.build.title if data.build else "",
                 changes=warnings,
                 is_config_known=changes is not None,
                 left_out=left_out,
@@ -123,6 +131,7 @@ def export(run: StoredRun, folder: Path, *, with_logs: bool = False, with_suspec
     lines += map(_describe_copy, sources, copies)
     lines += [f"replaced by {line}" for line in replaced]
     lines += warnings
+    lines += [f"{path}: not included; the receiver must build it, as {ISSUE} says" for path in unbuilt]
     if any(copy.why_left_out == copy.why_suspect for copy in left_out):
         lines.append(f"the replay may need the files that are left out; {SUSPECTS_OPTION} adds those with a literal")
     return [*lines, *hint, f"no {SCRIPT}, because {why_no_replay}"] if why_no_replay else [*lines, *hint]

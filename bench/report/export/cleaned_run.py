@@ -11,6 +11,7 @@ from urllib.parse import unquote
 
 from msgspec import structs
 
+from bench.core.build import Build
 from bench.core.case import Case
 from bench.core.evidence import Evidence, LogLine
 from bench.core.history import HistoryRecord, Invoked
@@ -66,8 +67,8 @@ class RunData(NamedTuple):
         return cls(
             # With the hash of an original, the receiver could test guesses for the secret that its copy lacks.
             structs.replace(manifest, is_export=True, sources=None),
-            _without_builds(case) if case and not case.applications else None,
-            tuple((name, _without_builds(smallest)) for name, smallest in shrunk if not smallest.applications),
+            with_public_builds(case) if case and not case.applications else None,
+            tuple((name, with_public_builds(smallest)) for name, smallest in shrunk if not smallest.applications),
             run.results() or CheckResults(),
             [record for record in run.history_records() if record.at_s <= until_s],
             replace(evidence, history=(), timeline=tuple(map(_without_commands, evidence.timeline))),
@@ -75,6 +76,10 @@ class RunData(NamedTuple):
             [head for head, _ in headed],
             _without_project(read_record(run.folder)),
         )
+
+    @property
+    def build(self) -> Build | None:
+        return (self.case and self.case.build) or self.test.build
 
     def redactor(self, run: StoredRun, given: Iterable[str], builds: Mapping[str, str]) -> Redactor:
         """Return the placeholders for this data. `given` are the secrets that only the caller knows."""
@@ -84,10 +89,11 @@ class RunData(NamedTuple):
         system = self.manifest.system
         plain_name = unquote(self.manifest.plan.system)
         renamed: dict[str, str] = {}
-        redactor = Redactor((self._replace(log_heads=[]), key_blocks, plain_name), known, self._folders(run), renamed)
+        folders = local_folders(system, run)
+        redactor = Redactor((self._replace(log_heads=[]), key_blocks, plain_name), known, folders, renamed)
         for named in system, system.absolute():
             for version in named, *named.versions:
-                renamed[str(version)] = _portable_name(version, builds, redactor)
+                renamed[str(version)] = portable_name(version, builds, redactor)
         if file := self.manifest.file:
             renamed[file] = str(OWN / redactor.clean_source(Path(file).name))
         if (command := self.manifest.command) and system.is_path:
@@ -95,17 +101,6 @@ class RunData(NamedTuple):
                 command = command.replace(f"={name}", f"={renamed[name]}")
             renamed[str(self.manifest.command)] = redactor.clean(command)
         return redactor
-
-    def _folders(self, run: StoredRun) -> dict[Path, str]:
-        folders = {Path.cwd(): "the working folder", Path.home(): "the home folder", ROOT: "the bench's folder"}
-        if sys.prefix != sys.base_prefix:
-            folders[Path(sys.prefix)] = "the virtual environment"
-        system = self.manifest.system.absolute()
-        if system.is_path and system.config_file:
-            folders[system.config_file.parent] = f"the system config's folder, here `{SYSTEM}`"
-        if self.manifest.file:
-            folders[Path(self.manifest.file).absolute().parent] = f"the folder of the rounds, here `{OWN}`"
-        return folders | {run.folder.absolute(): "the run's folder"}
 
     def cleaned(self, redactor: Redactor) -> "RunData":
         shrunk = tuple((name, redactor.clean(case)) for name, case in self.shrunk)
@@ -144,6 +139,19 @@ class RunData(NamedTuple):
         store.with_results(copy, structs.replace(self.results, offline=tuple(offline)))
 
 
+def local_folders(system: SystemSpec, run: StoredRun | None) -> dict[Path, str]:
+    """Return a description of each folder of this machine that a run of the system may name."""
+    folders = {Path.cwd(): "the working folder", Path.home(): "the home folder", ROOT: "the bench's folder"}
+    if sys.prefix != sys.base_prefix:
+        folders[Path(sys.prefix)] = "the virtual environment"
+    config_file = system.absolute().config_file
+    if system.is_path and config_file:
+        folders[config_file.parent] = f"the system config's folder, here `{SYSTEM}`"
+    if run and run.manifest.file:
+        folders[Path(run.manifest.file).absolute().parent] = f"the folder of the rounds, here `{OWN}`"
+    return folders | ({run.folder.absolute(): "the run's folder"} if run else {})
+
+
 def _without_project(record: PytestRecord) -> PytestRecord:
     """Leave out the names of the project's modules and runs, and the rates, which hold only for this machine."""
     return PytestRecord(
@@ -151,9 +159,9 @@ def _without_project(record: PytestRecord) -> PytestRecord:
     )
 
 
-def _without_builds(case: Case) -> Case:
-    """Leave out the names and hashes of the project's files. The receiver has another build anyway."""
-    return structs.replace(case, build=None, measured_on=None)
+def with_public_builds(case: Case) -> Case:
+    """Leave out the names and hashes of the project's files, and keep its commit and the name of its build."""
+    return structs.replace(case, build=case.build and case.build.without_files(), measured_on=None)
 
 
 def _outcome(results: CheckResults) -> object:
@@ -204,7 +212,7 @@ def own_builds(system: SystemSpec) -> dict[str, str]:
     return {path: f"build{number}/{Path(path).name}" for number, path in enumerate(paths, 1)}
 
 
-def _portable_name(system: SystemSpec, builds: Mapping[str, str], redactor: Redactor) -> str:
+def portable_name(system: SystemSpec, builds: Mapping[str, str], redactor: Redactor) -> str:
     """Return the system's name without secrets, and with paths that are relative to the export."""
     if system.source == COMMAND:
         options = json.loads(system.variants[0][0]) | {"folder": "."}

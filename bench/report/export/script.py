@@ -11,6 +11,7 @@ from bench.replays.violations import find_in
 from bench.report import terminal
 from bench.report.export.cleaned_run import RunData
 from bench.runs import store
+from bench.runs.sources import SYSTEM
 
 START = """\
 bench="python -P -m raft_bench"
@@ -25,6 +26,15 @@ for file in {files}; do
 done
 """
 """The script goes on, because a file is left out even if only a comment mentions it."""
+REQUIRE_BUILT = """\
+case " $* " in *" --system"*) ;; *) for file in {files}; do
+  (cd {folder} && [ -e "$file" ]) && continue
+  echo "replay.sh: the system config needs $file, which is not included; build the project, and run: \
+sh $0 --system /path/to/your/config.toml" >&2
+  exit 125
+done ;; esac
+"""
+"""With a config of its own, the receiver needs none of the sender's paths."""
 
 
 class Replay(NamedTuple):
@@ -54,7 +64,12 @@ def replay_of(data: RunData) -> Replay:
     return Replay(arguments(store.CASE), verdict.exit_status)
 
 
-def text(replay: Replay, lacking: Sequence[str]) -> str:
-    """Return the script. It names each of the files in `lacking` that the receiver has not supplied."""
+def text(replay: Replay, lacking: Sequence[str], unbuilt: Sequence[str]) -> str:
+    """Return the script. It names each of the files in `lacking` that the receiver has not supplied.
+
+    It stops if one of the `unbuilt` paths of the system config is missing.
+    """
     check = NAME_MISSING.format(files=shlex.join(lacking)) if lacking else ""
+    if unbuilt:
+        check += REQUIRE_BUILT.format(files=shlex.join(unbuilt), folder=SYSTEM)
     return f'{START}{check}exec $bench {replay.arguments} "$@"\n'

@@ -3,7 +3,7 @@
 import os
 import re
 import stat
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -11,9 +11,13 @@ from bench.core import secrets
 from bench.report.export.literals import named_literals, programs
 from bench.report.export.literals.values import Literal, looks_random
 from bench.report.export.redaction import PATH_START, PRIVATE_KEY, Redactor
+from bench.systems.config.definition import SEPARATORS
+from bench.systems.config.schema import SystemConfig
 from bench.systems.files import with_referenced_files
 
 OTHER_READERS = stat.S_IRGRP | stat.S_IROTH
+INSTALLED = ("/usr", "/bin", "/sbin", "/lib", "/etc", "/dev", "/proc", "/sys")
+"""The folders whose files a receiver gets from the operating system's packages."""
 
 
 class Source(NamedTuple):
@@ -95,6 +99,28 @@ def read_sources(first: Path, part: Path) -> Iterator[Source]:
         if PRIVATE_KEY.search(content.decode(errors="replace")):
             why = "it has a private key"
         yield Source(part / relative, folder, content, mode, why)
+
+
+def paths_not_copied(config: SystemConfig, options: Mapping[str, str], file: Path) -> list[str]:
+    """Return the paths in the config's commands that an export lacks: those outside its folder, and whole folders.
+
+    `file` is the config's own. A path within its folder is relative to that.
+    """
+    folder = file.parent
+    fields = {**config.options, **options}
+    copied = with_referenced_files(file)
+    paths = []
+    for command in (*config.commands, *config.helpers):
+        filled = re.sub(r"\{(\w+)\}", lambda field: str(fields.get(field[1], field[0])), command)
+        for word in SEPARATORS.split(filled):
+            name = re.sub(r"[^/]*\*.*", "", word)  # Of "lib/*.jar", the folder is missing.
+            path = Path(os.path.normpath(folder / name))
+            is_there = any(each.is_relative_to(path) for each in copied) or any(map(path.is_relative_to, INSTALLED))
+            is_scratch = os.path.isdir(path) and len(path.parts) <= 2  # noqa: PTH112  Such as /tmp.
+            if name and os.path.exists(path) and not (is_there or is_scratch):  # noqa: PTH110  That raises for a long name.
+                is_inside = path.is_relative_to(folder) or not word.startswith("/")
+                paths.append(os.path.relpath(path, folder) if is_inside else str(path))
+    return list(dict.fromkeys(paths))
 
 
 def copy_mode(file: Path, folder: Path) -> int:

@@ -89,7 +89,7 @@ def _fixture_call(
 ) -> list[str]:
     lines = []
     if violation:
-        fields = changed_fields(violation) | {"reason": None, "cause_hash": None}  # The docstring has the reason.
+        fields = changed_fields(violation) | dict.fromkeys(["reason", "cause_hash", "causes"])  # Of no use to a test.
         lines.append(f"violation = {_long_call('StoredViolation', 0, **fields)}")
         keywords["violation"] = _Code("violation")
     return [*lines, _long_call(fixture, WIDTH - len(INDENT), *arguments, **keywords)]

@@ -7,6 +7,7 @@ import shutil
 import subprocess
 import sys
 import webbrowser
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -423,3 +424,25 @@ def test_an_own_system_and_round_replay_elsewhere_with_an_empty_home(tmp_path: P
     assert "INVALID" in done.stdout
     assert (home / "runs").exists()
     assert not (tmp_path / "sent/runs").exists()
+
+
+def test_an_export_says_what_to_build_and_its_script_takes_the_receivers_config(run: Run, tmp_path: Path) -> None:
+    project = tmp_path / "project"
+    for name in ("build/mydb", "tests/lib/store.jar"):
+        (project / name).parent.mkdir(parents=True)
+        (project / name).touch()
+    (config := project / "tests" / "mydb.toml").write_text(
+        """command = "/bin/sh ../build/mydb -cp 'lib/*' -tmp /tmp {client} {data}" """
+    )
+    as_live_run_of(run, str(config))
+    exported = export(run, tmp_path / "bug")
+    assert exported.exit_code == 0, exported.output
+    assert "needs `../build/mydb`, `lib`, which" in (tmp_path / "bug" / "ISSUE.md").read_text()
+
+    (fake := tmp_path / "raft-bench").write_text('#!/bin/sh\necho "$@"')
+    fake.chmod(0o755)
+    script = partial(subprocess.run, cwd=tmp_path, env={"PATH": f"{tmp_path}:/usr/bin:/bin"}, capture_output=True)
+    refused = script(["sh", "bug/replay.sh"])
+    assert (refused.returncode, refused.stdout) == (125, b"")
+    assert b"needs ../build/mydb" in refused.stderr
+    assert script(["sh", "bug/replay.sh", "--system", config]).stdout.decode().endswith(f"--system {config}\n")

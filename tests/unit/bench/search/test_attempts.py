@@ -105,7 +105,7 @@ def test_a_pass_clears_the_suspicion_of_its_own_attempt(search: Search) -> None:
 
 
 def test_an_interrupted_case_with_the_violation_of_another_raises_no_doubt(search: Search) -> None:
-    repeated = CaseEvent(1, "the recovery phase", Verdict.INVALID, is_known=True)
+    repeated = CaseEvent(1, "the recovery phase", Verdict.INVALID, is_repeat=True)
     run_once(search, repeated, "first", STALE)
     assert not search.result.reason
 

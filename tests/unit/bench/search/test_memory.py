@@ -37,7 +37,9 @@ def searched(
     """Return the first `count` rounds of a search's only case, and the rounds that did not fit. No time passes."""
     swept = SweptSteps({family: (steps,) for family, steps in earlier.steps.items()})
     order = Order(specs, tuple(modifiers), earlier)
-    search = SearchContext(order, time.time() + left_s, rounds=specs, swept_earlier=swept, timed_earlier=earlier)
+    search = SearchContext(
+        order, time.time() + left_s, rounds=specs, swept_earlier=swept, remembered=earlier, timed_earlier=earlier
+    )
     body = Rounds(rounds=plan_rounds(0, specs))
     executed: list[PlannedRound] = []
     too_long: list[str] = []

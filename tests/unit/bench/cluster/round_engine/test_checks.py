@@ -16,7 +16,7 @@ from bench.core.verdict import Verdict, Visibility
 from bench.runs.result import Run
 from bench.runs.runner import run_case
 from bench.search.context import REST_S, CaseEvent, SearchContext
-from bench.search.progress import RoundProgress
+from bench.verdicts.checklist import finished_recovery
 from node.raft import Raft
 from node.raft.errors import TransferError
 from tests.round_cases import FAILING, case_of, write_rounds
@@ -126,14 +126,14 @@ def test_a_case_that_waits_for_silent_connections_reads_less(tmp_path: Path, mon
     ]
 
 
-def test_a_search_that_is_overdue_awaits_a_round_with_an_uncertain_violation(tmp_path: Path) -> None:
-    search = SearchContext(as_listed, ends_at=0)
-    run_once(search, tmp_path, "panic[runs_on]")
-    round_end = max(number for number, event in enumerate(search.events) if event.seconds)
-    during_round = search.events[:round_end]
-    activities = RoundProgress({})
-    activities.read(during_round, running=[during_round[0].seed])
-    assert activities.is_verdict_pending()
+@pytest.mark.parametrize(("name", "gives_up"), [("waits_in_vain", True), ("panic[runs_on]", False)])
+def test_an_overdue_search_gives_up_a_wait_unless_a_violation_is_in_doubt(
+    name: str, gives_up: bool, tmp_path: Path
+) -> None:
+    run = run_once(SearchContext(as_listed, ends_at=0), tmp_path, name)
+    (ended,) = run.coverage.rounds
+    assert ("the search's time was over" in ended.missed) == gives_up
+    assert finished_recovery(run.stored.evidence())
 
 
 def test_a_crash_that_is_ignored_ends_the_wait_of_its_round(tmp_path: Path) -> None:
@@ -160,15 +160,15 @@ def test_an_invalid_is_reported_before_the_recovery_of_its_case(tmp_path: Path) 
     assert "INVALID" in explained.explanation
 
 
-@pytest.mark.parametrize(("ignored", "is_known"), [((), True), (("lost write after cut",), False)])
+@pytest.mark.parametrize(("ignored", "is_repeat"), [((), True), (("lost write after cut",), False)])
 def test_a_second_case_says_whether_the_search_has_its_violation(
-    ignored: tuple[str, ...], is_known: bool, tmp_path: Path
+    ignored: tuple[str, ...], is_repeat: bool, tmp_path: Path
 ) -> None:
     search = SearchContext(as_listed, ignored=ignored)
     case = case_of(FAILING, seeded_bug="ack_on_append")
     for _ in range(2):
         run_case(case, runs=tmp_path, backend="simulated", visibility=Visibility.BLACK_BOX, search=search)
-    assert search.events[-1].is_known is is_known
+    assert search.events[-1].is_repeat is is_repeat
 
 
 @pytest.mark.parametrize("refusals", [4, 1000])

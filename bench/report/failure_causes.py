@@ -1,0 +1,118 @@
+"""The `Causes` of a run's violations, by which a later search recognizes a known finding.
+
+They must survive a new build, so they have no line numbers, addresses, times or names of nodes.
+"""
+
+import hashlib
+import itertools
+import re
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+
+from bench.checkers.crashes import has_message
+from bench.core.analysis.errors import ORDINARY, WORD, prompt_error
+from bench.core.analysis.stacks import dumps_of, function_of, healthy_dumps, unusual_stacks
+from bench.core.evidence import Evidence, LogLine
+from bench.core.timeline import StacksDumped
+from bench.core.verdict import CheckResult, Verdict
+from bench.core.violation import Causes
+from bench.report import panics
+from bench.report.log_patterns import ERROR, LOST_PEER, pattern_of
+from bench.report.stored_log import read_log
+from bench.runs.result import Run
+
+MAX_MEMBERS = 12
+"""The limit of an outage's stacks, and of its logged errors."""
+FIRST_FRAMES = re.compile(
+    r"(?P<go>[\w./-]+\.\S+)\([^()]*\)$|\s+at (?:async |new )?(?P<jvm>[\w$.<>/]+)[ (]|\s*#\d+ 0x\w+ in (?P<c>\S+)"
+)
+"""A frame of a stack that lists the innermost first: in Go, on the JVM or in Node.js, and from a sanitizer."""
+PYTHON_FRAME = re.compile(r'  File "(?:.*/)?(.+)", line \d+, in (\S+)')
+RUNTIME = re.compile(r"runtime[./]|log\.|net/http\.|java\.|jdk\.|sun\.|__")
+
+
+def with_causes(run: Run) -> Run:
+    """Return the run with the `causes` of its violations. Raises UserError if its stored evidence is damaged."""
+
+    def needs_causes(result: CheckResult) -> bool:
+        return result.verdict.is_violation and result.verdict is not Verdict.INVALID
+
+    if not any(map(needs_causes, run.results)):
+        return run
+    stored = run.stored
+    evidence = stored.evidence()
+    log = read_log(stored)
+    results = (
+        replace(result, causes=causes_of(result, evidence, log)) if needs_causes(result) else result
+        for result in run.results
+    )
+    return replace(run, results=tuple(results))
+
+
+def causes_of(result: CheckResult, evidence: Evidence, log: Iterable[LogLine]) -> Causes:
+    """Return the causes of a CRASH, an OUTAGE or a FAILED assertion."""
+    if result.verdict is Verdict.CRASH:
+        message = result.rule if has_message(result) else ""
+        frame = _innermost_frame(_last_rows(result, evidence, log))
+        return Causes(message=_hash(message), frame=_hash(frame), stacks=_hashes(_stuck_stacks(result, evidence)))
+    if result.verdict is Verdict.OUTAGE:
+        return Causes(
+            message=_hash(prompt_error(result, evidence)),
+            stacks=_hashes(_stuck_stacks(result, evidence)),
+            logged=_hashes(_repeated_errors(result, log)),
+            scope="one node" if len(result.nodes) == 1 else "several nodes",
+        )
+    statement = result.place.statement if result.place else " ".join(WORD.findall(result.reason))
+    return Causes(message=_hash(statement))
+
+
+def _last_rows(crash: CheckResult, evidence: Evidence, log: Iterable[LogLine]) -> list[str]:
+    if crash.at_s is None or not crash.nodes:
+        return []
+    lines = list(panics.lines_of_process(log, crash.nodes[0], crash.at_s, evidence))
+    rows = panics.around_panic(iter(lines), panics.last_lines(lines), panics.STACK_LINES - 1) if lines else []
+    return [row for _, row in rows]
+
+
+def _innermost_frame(rows: Sequence[str]) -> str:
+    """Return the program's innermost function in a crashed node's last output, or "". For Rust, it is the message."""
+    for row, following in itertools.pairwise(rows):
+        if panics.RUST_PLACE in row and row.endswith(":"):
+            return pattern_of(following)
+    if python := [match for match in map(PYTHON_FRAME.match, rows) if match]:
+        return " ".join(python[-1].groups())
+    functions = (match["go"] or match["jvm"] or match["c"] for match in map(FIRST_FRAMES.match, rows) if match)
+    return next((function for function in functions if not RUNTIME.match(function)), "")
+
+
+def _stuck_stacks(result: CheckResult, evidence: Evidence) -> Iterator[str]:
+    """Yield the functions of each unusual stack of the result's own nodes. How many threads wait there is chance."""
+    counts, _ = unusual_stacks(dumps_of(result, evidence), healthy_dumps(evidence.records(StacksDumped)))
+    for (frames, _), nodes in counts.items():
+        if not nodes.keys().isdisjoint(result.nodes):
+            yield " < ".join(map(function_of, frames))
+
+
+def _repeated_errors(outage: CheckResult, log: Iterable[LogLine]) -> Iterator[str]:
+    """Yield the errors that nodes kept logging during the outage, except those of any failover or busy machine."""
+    if outage.since_s is None or outage.at_s is None:
+        return
+    halfway_s = (outage.since_s + outage.at_s) / 2
+    during = [line for line in log if outage.since_s <= line.at_s <= outage.at_s]
+    counts = Counter(pattern_of(line.message) for line in during)
+    for pattern in {pattern_of(line.message) for line in during if line.at_s >= halfway_s}:
+        if (
+            counts[pattern] > 1
+            and ERROR.search(pattern)
+            and not (ORDINARY.search(pattern) or LOST_PEER.search(pattern))
+        ):
+            yield pattern
+
+
+def _hash(text: str) -> str:
+    return hashlib.blake2b(text.encode(errors="replace"), digest_size=4).hexdigest() if text else ""
+
+
+def _hashes(texts: Iterable[str]) -> tuple[str, ...]:
+    return tuple(sorted(set(map(_hash, texts)))[:MAX_MEMBERS])
