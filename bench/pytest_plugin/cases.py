@@ -31,6 +31,7 @@ from bench.replays.reproduction import Purpose, ReplayOutcome
 from bench.replays.violations import find_in, stored_violation
 from bench.report import terminal
 from bench.report.failure_causes import with_causes
+from bench.runs.outcomes import STOPPED
 from bench.runs.result import Run, worst_run
 from bench.runs.runner import run_case
 from bench.runs.specs import LEFT_OUT, RunSpec, Test, WrittenSteps
@@ -225,7 +226,8 @@ def _verify(item: pytest.Item, case: Case, backend: str, run_once: Callable[[Cas
 
 def _has_only_known(run: Run, case: Case) -> bool:
     """Return whether the case is marked as known, and the failed run has its violation and no other failure."""
-    if case.known is None or case.violation is None or any(each.verdict is Verdict.ERROR for each in run.results):
+    has_error = any(each.verdict is Verdict.ERROR and each.rule != STOPPED for each in run.results)
+    if case.known is None or case.violation is None or has_error:
         return False
     results = with_causes(run).results
     own = find_in(results, case.violation)
