@@ -39,6 +39,18 @@ def no_node_crashes(evidence: Evidence) -> list[CheckResult]:
 
     Returns a result for each kind of crash, or else one that passes. The first lists the excused crashes in `waived`.
     """
+    found, waived = crashes_by_name(evidence)
+    results = [_with_repeats(*alike) for alike in found.values()]
+    if not results:
+        starts = len(list(evidence.records(Started)))
+        reason = f"no unexpected exit or panic after {counted(starts, 'start')} of a node"
+        results.append(passed(CHECK, starts, reason, "no node was started"))
+    first, *others = results
+    return [replace(first, waived=tuple(waived)), *others]
+
+
+def crashes_by_name(evidence: Evidence) -> tuple[dict[str, list[CheckResult]], list[str]]:
+    """Return a result for every single crash, by its `rule`, and the waivers of those that are excused."""
     waived: list[str] = []
     found: dict[str, list[CheckResult]] = {}
     for incident in _incidents(evidence):
@@ -47,13 +59,7 @@ def no_node_crashes(evidence: Evidence) -> list[CheckResult]:
         if unwaived := [record for record, waiver in waivers.items() if not waiver]:
             result = _crash(unwaived, evidence)
             found.setdefault(result.rule, []).append(result)
-    results = [_with_repeats(*alike) for alike in found.values()]
-    if not results:
-        starts = len(list(evidence.records(Started)))
-        reason = f"no unexpected exit or panic after {counted(starts, 'start')} of a node"
-        results.append(passed(CHECK, starts, reason, "no node was started"))
-    first, *others = results
-    return [replace(first, waived=tuple(waived)), *others]
+    return found, waived
 
 
 def is_crash(exited: Exit, evidence: Evidence) -> bool:

@@ -94,8 +94,6 @@ class Build(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             phrases.append(f"the commit ({old.commit[:8]} then, {self.commit[:8]} now)")
         if self.system != old.system:
             phrases.append(f"the system ({old.system} then, {self.system} now)")
-        if not old.programs:  # An export lacks the hashes, so the builds cannot be shown to be the same.
-            phrases.append("possibly the program, whose hash is not recorded")
         phrases += [name for table in tables.values() for name in table.differing()]
         if self.bench != old.bench:
             phrases.append("the bench's own code")

@@ -142,7 +142,7 @@ class Causes(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     message: str = ""
     """A crash's message, the error that clients got during an outage, or a failed assertion."""
     frame: str = ""
-    """The innermost function of a crash."""
+    """The innermost functions of a crash."""
     stacks: tuple[str, ...] = ()
     """The stacks at which the nodes of an outage or a hung shutdown were stuck."""
     logged: tuple[str, ...] = ()

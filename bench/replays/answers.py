@@ -87,6 +87,8 @@ def _differences(reproduction: Reproduction) -> Iterator[str]:
         yield f"differs from the failure: {some_of(phrases, MAX_NAMES)}"
     elif not failure.build:
         yield "the failure's build is not recorded"
+    elif not failure.build.programs:
+        yield "nothing is known to differ from the failure, whose files are not recorded"
     elif not git_error:
         yield "nothing differs from the failure"
     if git_error:

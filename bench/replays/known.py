@@ -9,11 +9,12 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from bench.core.verdict import Verdict
+from bench.core.case import Case
+from bench.core.verdict import Anomaly, Verdict
 from bench.core.violation import Causes, StoredViolation
 from bench.replays import case_file
 from bench.systems.spec import SystemSpec
-from faults.errors import UserError
+from faults.errors import UserError, printable
 
 SUFFIX = ".case.json"
 REMOVE_MARK = 'delete the line "known" from the case file, which then is a regression test and hides no finding'
@@ -36,19 +37,31 @@ def read_known(folder: Path, system: SystemSpec) -> tuple[KnownFinding, ...]:
         raise UserError(f"cannot read known findings from {folder}: it is no folder; name the one that has the cases")
     findings = []
     for file in sorted(folder.rglob(f"*{SUFFIX}")):
+        if file.name.startswith("."):  # An editor's lock, or the attributes that macOS stores beside a file.
+            continue
         case = case_file.read(file)
-        if case.known is None or _name_of(SystemSpec.parse(case.system)) != _name_of(system):
+        if case.known is None or not _is_for(case, system):
             continue
         if case.violation is None:
             raise UserError(f'{file}: it is marked as known, but stores no violation; delete its line "known"')
-        findings.append(KnownFinding(str(file.relative_to(folder)), file, case.violation, case.known))
+        findings.append(KnownFinding(printable(str(file.relative_to(folder))), file, case.violation, case.known))
     return tuple(findings)
 
 
-def _name_of(system: SystemSpec) -> str:
-    """Return a shipped system's name, or the name of a config's file. A marked case has lost that file's folder."""
-    file = system.config_file
-    return file.name if file and system.is_path else system.source
+def _is_for(case: Case, system: SystemSpec) -> bool:
+    """Return whether the case is for this shipped system, or for a config of this name.
+
+    A marked case has lost its config's folder. For a "system.toml", its build has the name of that folder, which counts
+    unless it is a whole checkout.
+    """
+    named = SystemSpec.parse(case.system)
+    file = system.absolute().config_file
+    if not (system.is_path and file and named.is_path and named.config_file):
+        return named.source == system.source
+    is_named_by_folder = file.name == "system.toml" and not file.with_name(".git").exists()
+    if is_named_by_folder and case.build and not f"{case.build.system} ".startswith(f"{file.parent.name} "):
+        return False
+    return named.config_file.name == file.name
 
 
 def find_known(findings: Iterable[KnownFinding], failure: StoredViolation) -> KnownFinding | None:
@@ -78,6 +91,11 @@ def _has_symptom(known: StoredViolation, failure: StoredViolation) -> bool:
     # A crash's symptom is its message, from which the marked case may have lost a secret or a path.
     if known.verdict == Verdict.CRASH and known.causes.message and failure.causes.message:
         return known.causes.message == failure.causes.message
+    # Whether the final reads can tell a lost write from a stale read depends only on the key's later writes.
+    if failure.signature.symptom == Anomaly.LOST_OR_STALE:
+        return known.signature.symptom in (Anomaly.LOST_OR_STALE, Anomaly.LOST_WRITE, Anomaly.STALE_READ)
+    if known.signature.symptom == Anomaly.LOST_OR_STALE:
+        return failure.signature.symptom == Anomaly.LOST_WRITE
     return known.signature._replace(faults=()) == failure.signature._replace(faults=())
 
 

@@ -7,10 +7,10 @@ import hashlib
 import itertools
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 
-from bench.checkers.crashes import has_message
+from bench.checkers.crashes import crashes_by_name, has_message
 from bench.core.analysis.errors import ORDINARY, WORD, prompt_error
 from bench.core.analysis.stacks import dumps_of, function_of, healthy_dumps, unusual_stacks
 from bench.core.evidence import Evidence, LogLine
@@ -24,12 +24,17 @@ from bench.runs.result import Run
 
 MAX_MEMBERS = 12
 """The limit of an outage's stacks, and of its logged errors."""
-FIRST_FRAMES = re.compile(
-    r"(?P<go>[\w./-]+\.\S+)\([^()]*\)$|\s+at (?:async |new )?(?P<jvm>[\w$.<>/]+)[ (]|\s*#\d+ 0x\w+ in (?P<c>\S+)"
+FRAMES = 3
+"""The innermost functions that identify a crash. The first is often a library's helper for assertions."""
+FRAME = re.compile(
+    r"([\w./-]+\.\S+)\([^()]*\)$"  # Go
+    r"|\s+at (?:async |new )?([\w$.<>/]+)(?:\(| \()"  # The JVM, Node.js
+    r"|\s*#\d+ 0x\w+ in (\S+)"  # A sanitizer
+    r"|\s+\d+: +(?:0x\w+ - )?(.+?)(?:::h[0-9a-f]{16})?$"  # Rust
 )
-"""A frame of a stack that lists the innermost first: in Go, on the JVM or in Node.js, and from a sanitizer."""
+"""A frame of a stack that lists the innermost first."""
 PYTHON_FRAME = re.compile(r'  File "(?:.*/)?(.+)", line \d+, in (\S+)')
-RUNTIME = re.compile(r"runtime[./]|log\.|net/http\.|java\.|jdk\.|sun\.|__")
+RUNTIME = re.compile(r"(runtime|internal|sync|log|net/http|java|jdk|sun)[./]|__")
 
 
 def with_causes(run: Run) -> Run:
@@ -40,31 +45,42 @@ def with_causes(run: Run) -> Run:
 
     if not any(map(needs_causes, run.results)):
         return run
+    from bench.report.export.cleaned_run import local_folders  # Slow to import.
+    from bench.report.export.redaction import Redactor
+
     stored = run.stored
+    redactor = Redactor((), list(stored.secrets()), local_folders(stored.manifest.system, stored), {})
     evidence = stored.evidence()
     log = read_log(stored)
     results = (
-        replace(result, causes=causes_of(result, evidence, log)) if needs_causes(result) else result
+        replace(result, causes=causes_of(result, evidence, log, redactor.clean)) if needs_causes(result) else result
         for result in run.results
     )
     return replace(run, results=tuple(results))
 
 
-def causes_of(result: CheckResult, evidence: Evidence, log: Iterable[LogLine]) -> Causes:
-    """Return the causes of a CRASH, an OUTAGE or a FAILED assertion."""
+def causes_of(
+    result: CheckResult, evidence: Evidence, log: Iterable[LogLine], clean: Callable[[str], str] = str
+) -> Causes:
+    """Return the causes of a CRASH, an OUTAGE or a FAILED assertion.
+
+    `clean` removes the secrets from a message, because a reader could test guesses against its hash.
+    """
     if result.verdict is Verdict.CRASH:
-        message = result.rule if has_message(result) else ""
-        frame = _innermost_frame(_last_rows(result, evidence, log))
+        message = clean(result.rule) if has_message(result) else ""
+        crashes, _ = crashes_by_name(evidence)  # The result stands for all with its message, wherever they were.
+        frames = {_innermost_frames(_last_rows(crash, evidence, log)) for crash in crashes.get(result.rule, [result])}
+        frame = "; ".join(sorted(frames - {""}))
         return Causes(message=_hash(message), frame=_hash(frame), stacks=_hashes(_stuck_stacks(result, evidence)))
     if result.verdict is Verdict.OUTAGE:
         return Causes(
-            message=_hash(prompt_error(result, evidence)),
+            message=_hash(clean(prompt_error(result, evidence))),
             stacks=_hashes(_stuck_stacks(result, evidence)),
             logged=_hashes(_repeated_errors(result, log)),
             scope="one node" if len(result.nodes) == 1 else "several nodes",
         )
     statement = result.place.statement if result.place else " ".join(WORD.findall(result.reason))
-    return Causes(message=_hash(statement))
+    return Causes(message=_hash(clean(statement)))
 
 
 def _last_rows(crash: CheckResult, evidence: Evidence, log: Iterable[LogLine]) -> list[str]:
@@ -75,15 +91,18 @@ def _last_rows(crash: CheckResult, evidence: Evidence, log: Iterable[LogLine]) -
     return [row for _, row in rows]
 
 
-def _innermost_frame(rows: Sequence[str]) -> str:
-    """Return the program's innermost function in a crashed node's last output, or "". For Rust, it is the message."""
-    for row, following in itertools.pairwise(rows):
-        if panics.RUST_PLACE in row and row.endswith(":"):
-            return pattern_of(following)
-    if python := [match for match in map(PYTHON_FRAME.match, rows) if match]:
-        return " ".join(python[-1].groups())
-    functions = (match["go"] or match["jvm"] or match["c"] for match in map(FIRST_FRAMES.match, rows) if match)
-    return next((function for function in functions if not RUNTIME.match(function)), "")
+def _innermost_frames(rows: Sequence[str]) -> str:
+    """Return the program's innermost functions in a crashed node's last output, or "".
+
+    Rust prints a stack only on request, and its message on a line of its own. That line counts as a frame.
+    """
+    if python := [" ".join(match.groups()) for match in map(PYTHON_FRAME.match, rows) if match]:
+        return " < ".join(reversed(python[-FRAMES:]))
+    pairs = itertools.pairwise(rows)
+    messages = [pattern_of(text) for row, text in pairs if panics.RUST_PLACE in row and row.endswith(":")]
+    functions = ("".join(filter(None, match.groups())) for match in map(FRAME.match, rows) if match)
+    own = [function for function in functions if not RUNTIME.match(function)]
+    return " < ".join([*messages[:1], *own[:FRAMES]])
 
 
 def _stuck_stacks(result: CheckResult, evidence: Evidence) -> Iterator[str]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from bench.core.build import Build
@@ -83,14 +83,15 @@ class CaseResult:
     def signature(self) -> str:
         return str(signature(self.result))
 
-    def with_ignored(self, ignored: Collection[str]) -> CaseResult:
-        """Return a copy that also lists the violations which a failure excluded by --ignore would otherwise hide.
+    def with_ignored(self, ignored: Collection[str], known: Sequence[KnownFinding] = ()) -> CaseResult:
+        """Return a copy that also lists the violations which an ignored or a `known` failure would otherwise hide.
 
-        Normally only the first INVALID result is listed. If it is ignored, it stays, and the next one is listed too.
+        Normally only the first INVALID result is listed. If it is one of those, it stays, and so does the next one.
         """
         if not (self.run and self.violation):
             return self
-        first, *others = distinct_violations(self.run.results, ignored)
+        covered = [str(signature(result)) for result in self.known_violations(known)]
+        first, *others = distinct_violations(self.run.results, [*ignored, *covered])
         return replace(self, result=first, other_violations=tuple(others), ignored=tuple(ignored))
 
     def by_signature(self) -> list[CaseResult]:
@@ -111,6 +112,11 @@ class CaseResult:
             return next(iter(self.by_signature()), None)
         result = find_in(self.run.results, wanted) if self.run else None
         return replace(self, ignored=wanted.ignored).with_only(result) if result else None
+
+    def known_violations(self, findings: Sequence[KnownFinding]) -> list[CheckResult]:
+        """Return those results of the run that one of the findings covers."""
+        results = self.run.results if self.run and findings else ()
+        return [each for each in results if each.verdict.is_violation and self.with_only(each).known_as(findings)]
 
     def known_as(self, findings: Iterable[KnownFinding]) -> KnownFinding | None:
         """Return the known finding that covers the violation which this failure's case stores, or None."""

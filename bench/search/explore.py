@@ -6,7 +6,7 @@ import time
 from collections import defaultdict
 from collections.abc import Callable, Collection, Generator, Iterator
 from concurrent.futures import FIRST_COMPLETED, BrokenExecutor, Future, wait
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from dataclasses import replace
 
 from msgspec import structs
@@ -204,7 +204,8 @@ class Search:
             swept = self.result.swept
             steps = {family: swept.recurring(family) for family in swept.listings}
             self.memory = structs.replace(self.memory.with_rounds(result.coverage.results, self._began_at), steps=steps)
-            memory.save(self.runner.runs, self.space.system, self.memory)
+            with suppress(OSError):  # No verdict needs it, and the result's own file reports a full disk.
+                memory.save(self.runner.runs, self.space.system, self.memory)
 
     def _read_events(self, workers: WorkerPool, running: Collection[int]) -> None:
         rounds = {spec.name for spec in self.space.rounds}
@@ -271,7 +272,7 @@ class Search:
                 if future.cancelled():
                     waiting = union(waiting, ranges_of([seed]))
                 else:
-                    results.append(receive(future.result()).with_ignored(self.result.ignored))
+                    results.append(receive(future.result()).with_ignored(self.result.ignored, self.known))
                     self._add_result(results[-1], workers)
             self._read_events(workers, running.values())
             yield results

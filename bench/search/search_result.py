@@ -253,7 +253,8 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     def resumed_from(self, earlier: SearchResult, known: Sequence[KnownFinding] = ()) -> SearchResult:
         """Return the `earlier` result for --resume to continue, with this command's system path, --ignore and --known.
 
-        A finding may have been marked since, or may have lost its mark.
+        A finding may have been marked since, or may have lost its mark. One that had several cases stays new, because
+        only one of them is stored, and the others may have had another cause.
         """
         resumed = msgspec.structs.replace(
             earlier, space=self.space, failures={}, failing_seeds={}, ignored=self.ignored, known=self.known
@@ -261,7 +262,8 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         system = str(self.space.system)  # The earlier command may have had the system config elsewhere.
         for name, failure in earlier.failures.items():
             signature = failure.signature if name in earlier.known else name
-            if finding := failure.known_as(known):
+            finding = failure.known_as(known)
+            if finding and (known_key(finding) == name or count(earlier.failing_seeds[name]) == 1):
                 signature = known_key(finding)
             resumed.add_failure(signature, replace(failure, case=failure.case.on(system)), earlier.failing_seeds[name])
         return resumed

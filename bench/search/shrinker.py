@@ -7,6 +7,7 @@ from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from msgspec import structs
 from rich.console import Console
@@ -67,6 +68,14 @@ class OtherViolations:
             is_known = self._search and failure.known_as(self._search.known)
             if not (is_known or is_covered(failure.signature, ignored) or self._is_seen(failure.result)):
                 self._report(failure)
+
+    def without_known(self, attempt: CaseResult) -> CaseResult:
+        """Return the attempt without the violations that a known finding of the search covers."""
+        run = attempt.finished_run
+        covered = attempt.known_violations(self._search.known if self._search else ())
+        if not covered:
+            return attempt
+        return replace(attempt, run=replace(run, results=tuple(each for each in run.results if each not in covered)))
 
     def _is_seen(self, found: CheckResult) -> bool:
         # A cancelled attempt lacks the final reads, which would tell a lost write from a stale read.
@@ -165,7 +174,7 @@ class Shrinker:
     def __init__(self, out: Console, runner: CaseRunner, failed: CaseResult, others: OtherViolations) -> None:
         self._out = out
         others.seen.append(failed.wanted)
-        self._run_all = partial(replace(runner, wanted=failed.wanted).run_all, on_result=self._note_attempt)
+        self._runner = replace(runner, wanted=failed.wanted)
         self._others = others
         self._found = failed
         self._smallest = failed
@@ -197,6 +206,11 @@ class Shrinker:
             write_atomically(smallest.finished_run.folder / store.CASE, smallest.case.to_json())
         write_report(smallest.finished_run.folder)
         return smallest, terminal.replay_command_for(_file_of(found), found.finished_run.stored.manifest)
+
+    def _run_all(self, cases: Iterable[Case], **options: Any) -> Generator[CaseResult, None, None]:
+        """Run attempts as `CaseRunner.run_all` does. A known finding with the same symptom is no recurrence."""
+        with closing(self._runner.run_all(cases, on_result=self._note_attempt, **options)) as results:
+            yield from map(self._others.without_known, results)
 
     def _note_attempt(self, attempt: CaseResult) -> None:
         self._others(attempt)

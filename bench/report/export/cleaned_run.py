@@ -67,8 +67,8 @@ class RunData(NamedTuple):
         return cls(
             # With the hash of an original, the receiver could test guesses for the secret that its copy lacks.
             structs.replace(manifest, is_export=True, sources=None),
-            with_public_builds(case) if case and not case.applications else None,
-            tuple((name, with_public_builds(smallest)) for name, smallest in shrunk if not smallest.applications),
+            _for_receiver(case) if case and not case.applications else None,
+            tuple((name, _for_receiver(smallest)) for name, smallest in shrunk if not smallest.applications),
             run.results() or CheckResults(),
             [record for record in run.history_records() if record.at_s <= until_s],
             replace(evidence, history=(), timeline=tuple(map(_without_commands, evidence.timeline))),
@@ -162,6 +162,12 @@ def _without_project(record: PytestRecord) -> PytestRecord:
 def with_public_builds(case: Case) -> Case:
     """Leave out the names and hashes of the project's files, and keep its commit and the name of its build."""
     return structs.replace(case, build=case.build and case.build.without_files(), measured_on=None)
+
+
+def _for_receiver(case: Case) -> Case:
+    """Also leave out a build without a commit or a name. The receiver's own could not be told from it."""
+    public = with_public_builds(case)
+    return public if public.build and public.build.title else structs.replace(public, build=None)
 
 
 def _outcome(results: CheckResults) -> object:

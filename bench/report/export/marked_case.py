@@ -20,7 +20,7 @@ from bench.runs.store import StoredRun
 from bench.systems.config import reading
 from bench.systems.config.secrets import secrets_of
 from bench.systems.spec import SystemSpec
-from faults.errors import UserError
+from faults.errors import UserError, printable
 
 MAX_NAME_CHARS = 60
 
@@ -43,7 +43,7 @@ def add_known(file: Path, run: StoredRun | None, folder: Path, note: str) -> Pat
     digest = hashlib.blake2b(structs.replace(copy, known=None).to_json(), digest_size=3).hexdigest()
     target = folder / f"{words}-{digest}{SUFFIX}"
     folder.mkdir(parents=True, exist_ok=True)
-    write_atomically(target, structs.replace(copy, known=note).to_json(), secrets.Secrets())
+    write_atomically(target, structs.replace(copy, known=printable(note)).to_json(), secrets.Secrets())
     return target
 
 

@@ -117,7 +117,8 @@ def paths_not_copied(config: SystemConfig, options: Mapping[str, str], file: Pat
             path = Path(os.path.normpath(folder / name))
             is_there = any(each.is_relative_to(path) for each in copied) or any(map(path.is_relative_to, INSTALLED))
             is_scratch = os.path.isdir(path) and len(path.parts) <= 2  # noqa: PTH112  Such as /tmp.
-            if name and os.path.exists(path) and not (is_there or is_scratch):  # noqa: PTH110  That raises for a long name.
+            is_path = bool(re.search(r"[/.]", name))  # A subcommand may have the name of a folder.
+            if is_path and os.path.exists(path) and not (is_there or is_scratch):  # noqa: PTH110  That raises for a long name.
                 is_inside = path.is_relative_to(folder) or not word.startswith("/")
                 paths.append(os.path.relpath(path, folder) if is_inside else str(path))
     return list(dict.fromkeys(paths))

@@ -6,9 +6,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from bench.checkers.crashes import no_node_crashes
+from bench.core.build import Build
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.evidence import Evidence, LogLine
-from bench.core.timeline import DumpReason, Stack, StacksDumped
+from bench.core.timeline import DumpReason, Logged, Stack, StacksDumped
 from bench.core.verdict import CheckResult, Verdict
 from bench.core.violation import ISOLATED, Causes, FailureSignature, Precondition, StoredViolation
 from bench.replays.known import covers, read_known
@@ -42,6 +44,7 @@ def outage(*faults: str, scope: str = "one node", **causes: Any) -> StoredViolat
 
 COVERED = {
     "further faults": (lost("kill"), lost("kill", "cut")),
+    "an ambiguous symptom": (lost("kill"), violation("INVALID", "lost write or stale read", "kill")),
     "its step": (lost("kill", step=STEP), lost("kill", step=STEP)),
     "a step that it does not need": (lost("kill"), lost("kill", step=STEP)),
     "a message that lost its secret": (crash("panic: REDACTED-1", message="a"), crash("panic: x", message="a")),
@@ -52,6 +55,7 @@ COVERED = {
 NEW = {
     "another symptom": (lost("kill"), violation("INVALID", "stale read", "kill")),
     "another place": (violation("INVALID", "stale read"), violation("INVALID", "stale read", place=ISOLATED)),
+    "a stale read for certain": (violation("INVALID", "lost write or stale read"), violation("INVALID", "stale read")),
     "another fault": (lost("power_loss"), lost("kill", "cut")),
     "another step": (lost("kill", step=STEP), lost("kill", step="sweep_install at end")),
     "no step": (lost("kill", step=STEP), lost("kill")),
@@ -85,20 +89,32 @@ def test_only_the_marked_cases_of_the_system_are_known(tmp_path: Path) -> None:
     assert [finding.name for finding in read_known(tmp_path, system)] == ["marked.case.json"]
     assert read_known(tmp_path / "missing", system) == ()
 
+    (tmp_path / "._marked.case.json").write_bytes(b"\0\5")
+    assert len(read_known(tmp_path, system)) == 1
     (tmp_path / "damaged.case.json").write_text("{")
     with pytest.raises(UserError, match=r"damaged\.case\.json: invalid JSON"):
         read_known(tmp_path, system)
+
+
+@pytest.mark.parametrize(("folder", "count"), [("jraft", 1), ("ratis", 0)])
+def test_a_config_in_a_folder_has_the_name_of_that(folder: str, count: int, tmp_path: Path) -> None:
+    body = Rounds(rounds=(PlannedRound("power_loss"),))
+    case = Case(system="system/system.toml", body=body, violation=lost(), known="", build=Build(system="jraft 1.3"))
+    (tmp_path / "marked.case.json").write_bytes(case.to_json())
+    assert len(read_known(tmp_path, SystemSpec.parse(f"{tmp_path}/{folder}/system.toml"))) == count
 
 
 TRACES = {
     "Go": (
         "panic: runtime error: invalid memory address or nil pointer dereference\n"
         "goroutine {line} [running]:\npanic({{0x{line}, 0x1}})\n\t/go/src/runtime/panic.go:7\n"
+        "internal/sync.fatal({{0x1, 0x2}})\n\t/go/src/runtime/panic.go:9\n"
         "main.(*Store).{function}(0xc{line}, {{0x1, 0x2}})\n\t/src/store.go:{line} +0x1d\nmain.main()\n"
     ),
     "Java": (
         'Exception in thread "main" java.lang.NullPointerException\n'
         "\tat java.base/java.util.Objects.requireNonNull(Objects.java:1)\n"
+        "\tat com.google.Preconditions.checkState(Preconditions.java:4)\n"
         "\tat org.db.Store.{function}(Store.java:{line})\n\tat org.db.Main.main(Main.java:3)\n"
     ),
     "Python": (
@@ -106,6 +122,10 @@ TRACES = {
         '  File "/src{line}/db.py", line {line}, in {function}\n    assert entry\nAssertionError\n'
     ),
     "Rust": "thread 'main' panicked at src/db.rs:{line}:5:\ncannot {function} entry {line}\n",
+    "Rust with a stack": (
+        "thread 'main' panicked at src/db.rs:{line}:5:\ncalled `Option::unwrap()` on a `None` value\n"
+        "stack backtrace:\n   0: core::option::unwrap_failed\n   1: db::{function}\n        at ./src/db.rs:{line}:5\n"
+    ),
 }
 
 
@@ -119,6 +139,18 @@ def test_a_crash_keeps_its_frame_in_a_new_build_and_differs_from_one_elsewhere(l
         return causes.frame
 
     assert frame_of("apply", 10) == frame_of("apply", 22) != frame_of("restore", 10)
+
+
+def test_a_second_crash_with_the_same_message_elsewhere_changes_the_frame() -> None:
+    def frame_of(*functions: str) -> str:
+        panic = "panic: no entry"
+        nodes = {f"n{number}": function for number, function in enumerate(functions, 1)}
+        log = [LogLine(node, 1.0, text) for node, name in nodes.items() for text in (panic, f"main.{name}(0x1)")]
+        evidence = Evidence((), {}, tuple(Logged(1.0, node, panic, panic=panic) for node in nodes))
+        (result,) = no_node_crashes(evidence)
+        return causes_of(result, evidence, log).frame
+
+    assert frame_of("apply") == frame_of("apply", "apply") != frame_of("apply", "restore")
 
 
 def test_an_outage_has_the_same_causes_whichever_stack_is_the_most_crowded() -> None:

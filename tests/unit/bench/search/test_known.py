@@ -1,7 +1,9 @@
 """A search with known findings."""
 
+import itertools
 import json
 import shlex
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 from xml.etree import ElementTree
@@ -9,9 +11,10 @@ from xml.etree import ElementTree
 import pytest
 
 from bench.core.verdict import CheckResult, Verdict
-from bench.core.violation import FailureSignature, Precondition
+from bench.core.violation import Causes, FailureSignature, Precondition
+from bench.replays import case_file
 from tests.unit.bench.cases import PASSED
-from tests.unit.bench.searches import SHORT_SEARCH, bench, simulate_clusters
+from tests.unit.bench.searches import SHORT_ROUND_FILE, SHORT_SEARCH, bench, simulate_clusters
 
 NOTE = 'ticket <1> "a"'
 
@@ -97,3 +100,55 @@ def test_a_crash_without_a_cause_cannot_be_marked(team: Team) -> None:
     refused = bench(team.runs, f"known {finding['run']} {team.known} note")
     assert "no recorded message, error or stack" in refused.stderr
     assert not team.known.exists()
+
+
+def crash_in(frame: str) -> CheckResult:
+    causes = Causes(message="a", frame=frame)
+    return CheckResult("no_node_crashes", Verdict.CRASH, "n1 exited", precondition=Precondition(), causes=causes)
+
+
+@pytest.fixture
+def given_causes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bench.search.case_runner.with_causes", lambda run: run)
+
+
+@pytest.mark.usefixtures("given_causes")
+def test_a_mark_does_not_cover_the_other_cases_of_a_stored_finding(team: Team) -> None:
+    crashes = (crash_in("apply"), crash_in("restore"))
+    team.search(*crashes)
+    team.mark(crash_in("apply"))
+    assert team.search(*crashes, options="--resume")[0] == 3
+
+
+@pytest.mark.usefixtures("given_causes")
+def test_shrinking_does_not_swap_a_new_crash_for_a_known_one(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
+    team.mark(crash_in("apply"))
+    crashes = itertools.chain([crash_in("restore")], itertools.repeat(crash_in("apply")))
+    simulate_clusters(monkeypatch, lambda _: next(crashes))
+    ended = bench(team.runs, f"{SHORT_SEARCH} --seeds 1 --known {team.known} --json")
+    violation = case_file.read(Path(json.loads(ended.stdout)["violation"]["file"])).violation
+    assert violation is not None
+    assert (violation.causes.frame, violation.reproduced) == ("restore", 0)
+
+
+def test_a_marked_case_is_not_fixed_on_the_build_that_failed(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
+    file = team.mark(replace(lost_after("pause"), precondition=Precondition()))
+    file.write_text(file.read_text().replace('"verdict":', '"reproduced":20,"attempts":20,"verdict":'))
+    simulate_clusters(monkeypatch, lambda _: PASSED)
+    replay = f"replay {file} --rounds {SHORT_ROUND_FILE}"
+    assert "this very build has failed before" in bench(team.runs, replay).output
+    monkeypatch.setenv("BENCH_BUILD", "fix")
+    fixed = bench(team.runs, replay)
+    assert fixed.exit_code == 0, fixed.output
+    assert 'delete the line "known"' in fixed.output
+
+
+@pytest.mark.parametrize(("is_secondary", "status"), [(False, 1), (True, 0)])
+def test_a_known_invalid_hides_only_its_side_effects_in_the_same_run(
+    team: Team, monkeypatch: pytest.MonkeyPatch, is_secondary: bool, status: int
+) -> None:
+    team.mark(lost_after("kill"))
+    other = CheckResult("one_leader", Verdict.INVALID, "two leaders", is_secondary=is_secondary)
+    results = (lost_after("kill"), other)
+    monkeypatch.setattr("bench.search.case_runner.with_causes", lambda run: replace(run, results=results))
+    assert team.search(PASSED)[0] == status
