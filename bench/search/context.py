@@ -89,23 +89,8 @@ def with_events(earlier: Executions, events: Iterable[CaseEvent]) -> Executions:
     return executions
 
 
-RoundOrder = Callable[
-    [
-        Rounds,
-        int,
-        Callable[[], bool],
-        Callable[[], Executions],
-        Callable[[], Iterable[PlannedRound]],
-        Callable[[], Budget],
-        Callable[[str], None],
-    ],
-    Iterator[PlannedRound],
-]
-"""Chooses a case's rounds, each after the previous one has ended.
-
-It receives the body, the seed, a predicate for whether the case goes on, `SearchContext.executions`, the case's
-`Slices`, `SearchContext.budget`, and a function to call with each round that is due but does not fit.
-"""
+RoundOrder = Callable[..., Iterator[PlannedRound]]
+"""Chooses a case's rounds, as `bench.search.order.Order` does."""
 
 
 @dataclass(frozen=True)

@@ -72,6 +72,10 @@ class Order:
         budget: Callable[[], Budget] = lambda: Budget(math.inf),
         on_too_long: Callable[[str], None] = lambda _: None,
     ) -> Iterator[PlannedRound]:
+        """Yield the case's rounds, each after the previous one has ended.
+
+        `has_time` says whether the case goes on. `on_too_long` gets each round that is due, but exceeds the `budget`.
+        """
         rng = random.Random(f"{seed}/order")
         seeds = {planned.name: planned.seed for planned in body.rounds}
         own = [spec for spec in self.rounds if spec.name in seeds and not spec.is_sweep]

@@ -151,4 +151,4 @@ def test_a_known_invalid_hides_only_its_side_effects_in_the_same_run(
     other = CheckResult("one_leader", Verdict.INVALID, "two leaders", is_secondary=is_secondary)
     results = (lost_after("kill"), other)
     monkeypatch.setattr("bench.search.case_runner.with_causes", lambda run: replace(run, results=results))
-    assert team.search(PASSED)[0] == status
+    assert team.search(lost_after("kill"))[0] == status
