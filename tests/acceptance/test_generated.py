@@ -59,7 +59,7 @@ def check_test(checkout: Checkout, seconds: float, record_property: Record) -> N
 @pytest.mark.parametrize("bug", long_except(FOUND_BY_SEARCH, BUGS))
 def test_a_search_ends_in_a_test_of_its_bug(bug: str, checkout: Checkout, record_property: Record) -> None:
     began_s = time.monotonic()
-    search = checkout.run(f"python -m bench explore --system {CONFIG}@bug={bug} --for {SEARCH_TIME}")
+    search = checkout.run(f"python -m bench explore --system {CONFIG}@bug={bug} --seeds 1000 --for {SEARCH_TIME}")
     if search.returncode not in (Verdict.INVALID.exit_status, Verdict.CRASH.exit_status):
         record_property("result", f"not found; exit status {search.returncode}")
         assert bug not in FOUND_BY_SEARCH

@@ -441,8 +441,9 @@ def test_an_export_says_what_to_build_and_its_script_takes_the_receivers_config(
 
     (fake := tmp_path / "raft-bench").write_text('#!/bin/sh\necho "$@"')
     fake.chmod(0o755)
-    script = partial(subprocess.run, cwd=tmp_path, env={"PATH": f"{tmp_path}:/usr/bin:/bin"}, capture_output=True)
+    variables = {"PATH": f"{tmp_path}:/usr/bin:/bin"}
+    script = partial(subprocess.run, cwd=tmp_path, env=variables, capture_output=True, text=True)
     refused = script(["sh", "bug/replay.sh"])
-    assert (refused.returncode, refused.stdout) == (125, b"")
-    assert b"needs ../build/mydb" in refused.stderr
-    assert script(["sh", "bug/replay.sh", "--system", config]).stdout.decode().endswith(f"--system {config}\n")
+    assert (refused.returncode, refused.stdout) == (125, "")
+    assert "needs ../build/mydb" in refused.stderr
+    assert script(["sh", "bug/replay.sh", "--system", config]).stdout.endswith(f"--system {config}\n")

@@ -183,7 +183,7 @@ def test_config_reaches_a_worker_by_content_and_the_failing_run_comes_back(
 
 @pytest.mark.long
 def test_local_cluster_listens_on_loopback_and_dies_with_the_bench(python: Start, tmp_path: Path) -> None:
-    bench = psutil.Process(python(f"bench {FAILING_SEARCH} --dask local --jobs 1", ROOT).pid)
+    bench = psutil.Process(python(f"bench {FAILING_SEARCH} --seeds 1000 --dask local --jobs 1", ROOT).pid)
     wait_until(lambda: list(tmp_path.glob("runs/searches/*/*.case.json")), "the first violation", 60)
     children = bench.children(recursive=True)
     sockets = [socket for process in (bench, *children) for socket in process.net_connections()]

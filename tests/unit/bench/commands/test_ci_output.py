@@ -90,7 +90,7 @@ def test_the_junit_file_keeps_its_error_if_the_command_fails(tmp_path: Path) -> 
     [
         (f"{SHORT_SEARCH} --seeds 1", 2, ["UNKNOWN"]),
         (f"{SHORT_SEARCH} --seeds 1", 0, []),
-        (f"{FAILING_SEARCH} --no-shrink", 1, ["INVALID"]),
+        (f"{FAILING_SEARCH} --seeds 1000 --no-shrink", 1, ["INVALID"]),
     ],
 )
 def test_junit_agrees_with_the_exit_status(

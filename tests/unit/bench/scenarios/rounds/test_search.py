@@ -210,7 +210,7 @@ def test_a_search_that_has_used_up_its_time_still_measures_its_finding(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("bench.search.shrink.LOAD_ALONE", (PlannedRound("short", 7),))  # The real one is slow.
-    result = bench(tmp_path, f"{FAILING_SEARCH} --for 1ms --shrink-for 90m")
+    result = bench(tmp_path, f"{FAILING_SEARCH} --seeds 1000 --for 1ms --shrink-for 90m")
     assert "shrinking and measuring for up to 1 h 30 min" in result.output
     assert "failed again in 1 of 1" in result.output
     assert "before you change the code" not in result.output
