@@ -11,8 +11,6 @@ from bench.scenarios.rounds import ROUNDS, SWEEPS
 from bench.search.memory import Memory
 from faults.unpatched import time
 
-OVERRUN_S = 5.0
-"""The planned end of a case after the limit. The search promises 20 s, and the rest is for runs above the median."""
 USUAL_S = 4.0
 """The assumed duration of a round while none has run."""
 UNTIMED_FACTOR = 3
@@ -41,7 +39,7 @@ class Budget:
     def fits(self, planned: PlannedRound, times: int = 1) -> bool:
         """Return whether the round can still run this many `times`, and leave time for the recovery phase."""
         needed_s = times * self.expected_s(planned) + self.recovery_s
-        return not self.is_over and time.time() + needed_s <= self.ends_at + OVERRUN_S
+        return time.time() + needed_s < self.ends_at
 
     def expected_s(self, planned: PlannedRound) -> float:
         """Return the usual duration of this step or pair, or else of its round, or else a cautious guess.

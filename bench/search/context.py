@@ -33,6 +33,9 @@ CHECKS = "the checks"
 RECOVERY = "the recovery phase"
 OVERHEAD_SHARE = 0.2
 """The share of a case's time for its start and recovery phase. Longer cases would try fewer sizes and settings."""
+READ_BACK_SHARE = 0.05
+MAX_READ_BACK_S = 15.0
+"""The time for a case's final reads and checks, as a share of the time in which it has written, and at most."""
 MAX_WRITES = 20_000
 """The writes after which a case ends, because a longer history takes too long to check."""
 MIN_ROUNDS = 14
@@ -166,9 +169,8 @@ class SearchContext:
         """Return the time that is left for the rounds of a case whose recovery phase takes `recovery_s`."""
         return Budget(self.ends_at, recovery_s, self.timed_earlier.with_rounds(map(RoundResult, self._ended_rounds())))
 
-    def slices(self, body: Rounds, recovery_s: float = 0.0) -> Slices:
-        budget = partial(self.budget, recovery_s)
-        return Slices(self.rounds, body, self.executions, self.swept, budget, self.remembered)
+    def slices(self, body: Rounds, budget: Callable[[], Budget] | None = None) -> Slices:
+        return Slices(self.rounds, body, self.executions, self.swept, budget or self.budget, self.remembered)
 
     def _ended_rounds(self) -> list[RoundEnded]:
         return [event.ended for event in self.events[self.position :] if event.ended]
@@ -241,8 +243,10 @@ class SearchRoundRunner(RoundRunner):
         def on_too_long(name: str) -> None:
             search.events.append(CaseEvent(seed, CHECKS, seconds=0.0, too_long=name))
 
-        slices = search.slices(body, recovery_s)
-        budget = partial(search.budget, recovery_s)
+        def budget() -> Budget:
+            return search.budget(recovery_s + min(READ_BACK_SHARE * self._cluster.now_s, MAX_READ_BACK_S))
+
+        slices = search.slices(body, budget)
         for planned in search.order(body, seed, has_time, search.executions, slices, budget, on_too_long):
             self._chain.continues = slices.continues
             yield planned

@@ -4,7 +4,6 @@ import json
 import math
 import time
 from collections.abc import Iterable
-from functools import partial
 from pathlib import Path
 
 import pytest
@@ -13,7 +12,7 @@ from bench.core.case import PlannedRound, Rounds
 from bench.core.coverage import RoundResult
 from bench.core.timeline import RoundEnded
 from bench.search import memory
-from bench.search.budget import OVERRUN_S, Budget
+from bench.search.budget import Budget
 from bench.search.context import CaseEvent, SearchContext
 from bench.search.memory import Entry, Memory
 from bench.search.order import Order, plan_rounds
@@ -43,8 +42,7 @@ def searched(
     body = Rounds(rounds=plan_rounds(0, specs))
     executed: list[PlannedRound] = []
     too_long: list[str] = []
-    budget = partial(search.budget, OVERRUN_S)
-    for planned in order(body, 0, lambda: True, search.executions, search.slices(body), budget, too_long.append):
+    for planned in order(body, 0, lambda: True, search.executions, search.slices(body), search.budget, too_long.append):
         search.events.append(CaseEvent(0, planned.name, pair=str(planned) * (str(planned) != planned.name)))
         executed.append(planned)
         if len(executed) == count:
