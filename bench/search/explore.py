@@ -84,7 +84,8 @@ class Search:
             system=space.system.digest(),
             own_rounds=digest_of(with_referenced_files(runner.round_file)) if runner.round_file else "",
             space=space,
-            seeds=seeds or random_seeds(),
+            # Sweeps need the small clusters with which the rotation begins, and a short search has only two cases.
+            seeds=seeds or random_seeds(period=len(space.sizes)),
             ignored=ignored,
             known=frozenset(map(known_key, known)),
             swept=SweptSteps({family: (steps,) for family, steps in self._remembered.steps.items()}),

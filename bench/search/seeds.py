@@ -31,9 +31,9 @@ def parse_seeds(text: str) -> Ranges:
     return union(ranges)
 
 
-def random_seeds() -> Ranges:
-    """Return `DEFAULT_COUNT` consecutive seeds that earlier searches have most likely not had."""
-    first = DEFAULT_COUNT * random.SystemRandom().randrange(1, 10**6)
+def random_seeds(period: int) -> Ranges:
+    """Return `DEFAULT_COUNT` new seeds in a row. The first is a random multiple of that and of `period`."""
+    first = period * DEFAULT_COUNT * random.SystemRandom().randrange(1, 10**5)
     return ((first, first + DEFAULT_COUNT - 1),)
 
 

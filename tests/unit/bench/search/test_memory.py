@@ -143,7 +143,7 @@ def test_the_file_has_no_step_with_a_secret(tmp_path: Path, monkeypatch: pytest.
 def test_each_search_has_new_seeds_which_resume_keeps(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     simulate_clusters(monkeypatch)
     firsts = iter([7000, 9000, 11000])
-    monkeypatch.setattr("bench.search.explore.random_seeds", lambda: ((first := next(firsts), first + 999),))
+    monkeypatch.setattr("bench.search.explore.random_seeds", lambda **_: ((first := next(firsts), first + 999),))
     ended = [bench(tmp_path, f"{SHORT_SEARCH} --for 1ms --json {more}") for more in ("", "", "--resume")]
     assert "the seeds 7000-7999" in ended[0].stderr
     results = [json.loads(each.stdout) for each in ended]
