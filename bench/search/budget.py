@@ -9,12 +9,15 @@ from bench.core.analysis.backoff import ABANDON_S
 from bench.core.case import PlannedRound
 from bench.scenarios.rounds import ROUNDS, SWEEPS
 from bench.search.memory import Memory
+from bench.search.selection import BASIC_ROUNDS
 from faults.unpatched import time
 
 USUAL_S = 4.0
 """The assumed duration of a round while none has run."""
-UNTIMED_FACTOR = 3
+UNTIMED_FACTOR = 2
 """A round that has never run is assumed to take this many times as long as a typical one."""
+RECOVERY_FACTOR = 3
+"""The recovery phase takes at least this many basic rounds, as it heals, restarts and reads the whole cluster."""
 
 
 def typical_s(memory: Memory, names: Iterable[str]) -> float:
@@ -29,6 +32,7 @@ class Budget:
     ends_at: float
     """The search's limit, in seconds since the epoch."""
     recovery_s: float = 0.0
+    """The case's own estimate for its recovery phase, which is too low for a system that serves late after a start."""
     memory: Memory = field(default_factory=Memory)
     """The durations in this search so far, and in earlier ones."""
 
@@ -38,7 +42,7 @@ class Budget:
 
     def fits(self, planned: PlannedRound, times: int = 1) -> bool:
         """Return whether the round can still run this many `times`, and leave time for the recovery phase."""
-        needed_s = times * self.expected_s(planned) + self.recovery_s
+        needed_s = times * self.expected_s(planned) + self._reserved_s
         return time.time() + needed_s < self.ends_at
 
     def expected_s(self, planned: PlannedRound) -> float:
@@ -52,6 +56,11 @@ class Budget:
             may_be_silent = planned.name in ROUNDS and "strand" in ROUNDS[planned.name].needs
             plain_s = UNTIMED_FACTOR * self._typical_s + (ABANDON_S if may_be_silent else 0)
         return own_s or plain_s + (self._typical_s if planned.modifier else 0)
+
+    @cached_property
+    def _reserved_s(self) -> float:
+        basic_s = list(filter(None, map(self.memory.duration_s, BASIC_ROUNDS)))
+        return max(self.recovery_s, RECOVERY_FACTOR * statistics.median(basic_s or [0]))
 
     @cached_property
     def _typical_s(self) -> float:

@@ -150,3 +150,9 @@ def test_each_search_has_new_seeds_which_resume_keeps(tmp_path: Path, monkeypatc
     assert [each["search"]["seeds"] for each in results] == [[[7000, 7999]], [[9000, 9999]], [[9000, 9999]]]
     assert [each["done_earlier"] for each in results] == [0, 0, 1]
     assert memory.load(tmp_path, DEFAULT_SYSTEM)["short"].has_met_precondition
+
+
+@pytest.mark.parametrize(("basic_s", "fits"), [(2.0, True), (15.0, False)])
+def test_a_slow_system_gets_more_time_for_its_recovery_phase(basic_s: float, fits: bool) -> None:
+    timed = Memory({"power_loss": Entry(1, (basic_s,)), "longer_log": Entry(1, (5.0,))})
+    assert Budget(time.time() + 40, 3, timed).fits(PlannedRound("longer_log")) == fits
