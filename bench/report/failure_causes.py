@@ -105,12 +105,21 @@ def _innermost_frames(rows: Sequence[str]) -> str:
     return " < ".join([*messages[:1], *own[:FRAMES]])
 
 
-def _stuck_stacks(result: CheckResult, evidence: Evidence) -> Iterator[str]:
-    """Yield the functions of each unusual stack of the result's own nodes. How many threads wait there is chance."""
+def _stuck_stacks(result: CheckResult, evidence: Evidence) -> list[str]:
+    """Return the functions of each unusual stack that a single thread has, or without any, those of the crowded ones.
+
+    Requests pile up at the same places whatever blocks them, so crowds would make different bugs look alike. If several
+    nodes do not serve, the thread that blocks them may be on another one, such as a leader that has a fault.
+    """
     counts, _ = unusual_stacks(dumps_of(result, evidence), healthy_dumps(evidence.records(StacksDumped)))
-    for (frames, _), nodes in counts.items():
-        if not nodes.keys().isdisjoint(result.nodes):
-            yield " < ".join(map(function_of, frames))
+    threads = [
+        (" < ".join(map(function_of, frames)), count)
+        for (frames, _), nodes in counts.items()
+        for node, count in nodes.items()
+        if len(result.nodes) > 1 or node in result.nodes
+    ]
+    crowded = {stack for stack, count in threads if count > 1}
+    return [stack for stack, _ in threads if stack not in crowded] or list(crowded)
 
 
 def _repeated_errors(outage: CheckResult, log: Iterable[LogLine]) -> Iterator[str]:

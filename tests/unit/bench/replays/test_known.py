@@ -153,7 +153,7 @@ def test_a_second_crash_with_the_same_message_elsewhere_changes_the_frame() -> N
     assert frame_of("apply") == frame_of("apply", "apply") != frame_of("apply", "restore")
 
 
-def test_an_outage_has_the_same_causes_whichever_stack_is_the_most_crowded() -> None:
+def test_an_outage_has_the_causes_of_its_blocking_thread_on_any_node() -> None:
     def causes(node: str, line: int, counts: tuple[int, int], logged: str) -> Causes:
         stacks = tuple(
             Stack((f"main.{name} (db.go:{line})",), "sync.Lock", count)
@@ -164,8 +164,8 @@ def test_an_outage_has_the_same_causes_whichever_stack_is_the_most_crowded() -> 
         log = [LogLine(node, at_s, f"[ERROR] {logged} index={line}") for at_s in (4.0, 8.0)]
         return causes_of(result, Evidence((), {}, (dump,)), log)
 
-    first = causes("n1", 10, (2, 1), "cannot open the snapshot")
+    first = causes("n1", 10, (1, 2), "cannot open the snapshot")
     assert first == causes("n3", 22, (1, 9), "cannot open the snapshot")
-    assert len(first.stacks) == 2
+    assert first.stacks != causes("n1", 10, (2, 1), "cannot open the snapshot").stacks
     assert first.logged
     assert not causes("n1", 10, (2, 1), "dial tcp: connection refused").logged
