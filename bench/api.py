@@ -5,7 +5,7 @@ A pytest test needs no import, because the fixture `cluster` is a `Cluster`. Sta
 * Your own programs: `Cluster.spawn` returns a `Process`, as `Cluster.process` does for a node.
 * Declaring: `fault_round` with its `RoundContext`, `Load` and `Sides`, and `Settings` with its
   `NodeSettings`. The fixture `run_rounds` takes a `PlannedRound`, and a generated test has a `StoredViolation`
-  with its `FailureSignature` and `Precondition`.
+  with its `FailureSignature`, `Precondition` and `Causes`.
 * Faults, for `Cluster.inject` and `Cluster.begin`: `Kill`, `Pause`, `SlowDisk`, `Cut` and the others, and `Trigger`.
 * Links: `Link`, `CLIENT`, `Mode`, and the sets of links from `peer_links` and `cuts`.
 * A `Request`, for `Cluster.send`: `Put`, `Get`, `Cas`, `Delete`, `Join`, `Leave`, `Transfer`, `TakeSnapshot` or
@@ -32,7 +32,7 @@ from bench.core.operations import Access, Join, Leave, Operation, Outcome, Perfo
 from bench.core.status import NodeStatus
 from bench.core.timeline import FaultBegan, FaultEnded, Record, Started, Status, Stopped
 from bench.core.verdict import CheckResult, Verdict
-from bench.core.violation import FailureSignature, Precondition, StoredViolation
+from bench.core.violation import Causes, FailureSignature, Precondition, StoredViolation
 from bench.core.workload import Rate
 from bench.workloads.custom import linearizable_as
 from bench.workloads.key_value.requests import Cas, Delete, Freshness, Get, Put
@@ -70,6 +70,7 @@ __all__ = [
     "Access",
     "Bandwidth",
     "Cas",
+    "Causes",
     "CheckResult",
     "ClockDrift",
     "ClockJump",

@@ -12,7 +12,7 @@ from bench.report.generated_test import find_source
 from bench.runs.folders import runs_path
 
 
-@click.command("known", epilog=f"Example: {PROGRAM} known last tests/known 'ticket 123'")
+@click.command("known", epilog=f"Example: {PROGRAM} known last ci/known 'ticket 123'")
 @click.argument("source", metavar="CASE|RUN")
 @click.argument("folder", type=click.Path(path_type=Path, file_okay=False))
 @click.argument("note")

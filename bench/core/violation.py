@@ -137,7 +137,10 @@ class Precondition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
 
 
 class Causes(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """What distinguishes a violation from others with its symptom. Texts are hashed, because they may hold a secret."""
+    """What distinguishes a violation from others with its symptom. Immutable; all arguments are keywords.
+
+    The bench derives it from a failure, for the known findings of docs/guides/ci.md. Texts are stored as hashes.
+    """
 
     message: str = ""
     """A crash's message, the error that clients got during an outage, or a failed assertion."""

@@ -82,6 +82,7 @@ SECTIONS = {
         "StoredViolation",
         "FailureSignature",
         "Precondition",
+        "Causes",
     ],
     "Faults": ["Fault", *sorted(set(_subclasses(Fault)) - {"Fault"}), "Damage", "Trigger", "FileSyscall"],
     "Links": ["Link", "LinkProxy", "Address", "CLIENT", "Mode", "peer_links", "cuts"],

@@ -88,7 +88,7 @@ class Repository:
     def mark(self, log: str) -> None:
         for command in re.findall("to mark as known: (.*)", log):
             self.run(command)
-        assert "xylophone" not in all_text(self.folder / "tests")
+        assert "xylophone" not in all_text(self.folder / "ci")
         self.commit()
 
 

@@ -11,13 +11,16 @@ from typing import Any, TypeVar
 import pytest
 from click.testing import CliRunner, Result
 
+from bench.cluster.round_engine.sweep import END
 from bench.commands.main import cli
 from bench.core.case import Case
 from bench.core.verdict import CheckResult
 from bench.runs.result import Run
 from bench.runs.runner import run_case
+from bench.scenarios.rounds import ROUNDS, SWEEPS
 from bench.search.case_runner import CaseRunner
 from bench.search.pool import WorkerPool
+from bench.search.selection import RoundSpec
 
 T = TypeVar("T")
 
@@ -27,6 +30,24 @@ SHORT_SEARCH = f"explore --nodes 3 --faults pause --rounds {SHORT_ROUND_FILE}::s
 """A search whose cases have one round, and pass."""
 FAILING_SEARCH = f"{SHORT_SEARCH} --seeded-bug commit_old_term"
 """The same search, in which every case is INVALID."""
+INSTALLATION = (
+    END,
+    "create snapshot.tmp #1",
+    "sync snapshot.tmp #1",
+    "rename snapshot.tmp snapshot #1",
+    "sync state.db #1",
+    "sync state.db #2",
+    "sync state.db #3",
+)
+"""The steps that a sweep has listed."""
+
+
+def specs_of(*prefixes: str) -> tuple[RoundSpec, ...]:
+    return tuple(
+        RoundSpec(name, round_.weight, round_.place, round_.minimum, round_.needs, name in SWEEPS)
+        for name, round_ in ROUNDS.items()
+        if name.startswith(prefixes) and round_.weight and round_.place == "any"
+    )
 
 
 class _InProcess(Executor):

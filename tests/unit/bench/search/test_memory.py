@@ -19,8 +19,7 @@ from bench.search.order import Order, plan_rounds
 from bench.search.selection import BASIC_ROUNDS, RoundSpec
 from bench.search.sweeps import ROUNDS_BEFORE_SWEEPS, SweptSteps
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
-from tests.unit.bench.search.test_sweeps import INSTALLATION, specs_of
-from tests.unit.bench.searches import SHORT_SEARCH, bench, simulate_clusters
+from tests.unit.bench.searches import INSTALLATION, SHORT_SEARCH, bench, simulate_clusters, specs_of
 
 PLAIN = tuple(spec for spec in specs_of("") if not spec.is_sweep)
 EARLIER = Memory({"power_loss": Entry(5, (2.0,))}, {"sweep_install": INSTALLATION})

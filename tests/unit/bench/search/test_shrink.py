@@ -59,6 +59,11 @@ def scripted(fails: Fails, folder: Path, lost_write: CheckResult = LOST_WRITE) -
     return Scripted()
 
 
+@pytest.fixture(autouse=True)
+def no_stored_evidence(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bench.search.case_runner.with_causes", lambda run: run)
+
+
 @pytest.fixture
 def shrink(tmp_path: Path) -> Shrink:
     def shrink_with(case: Case, fails: Fails) -> ShrinkProgress:

@@ -16,25 +16,9 @@ from bench.search.order import Order, plan_rounds
 from bench.search.selection import RoundSpec, modifiers_of
 from bench.search.sweeps import LATER_SHARE, ROUNDS_BEFORE_SWEEPS, SHARE, SweptSteps
 from tests.unit.bench.cases import rounds_of
+from tests.unit.bench.searches import INSTALLATION, specs_of
 
-INSTALLATION = (
-    END,
-    "create snapshot.tmp #1",
-    "sync snapshot.tmp #1",
-    "rename snapshot.tmp snapshot #1",
-    "sync state.db #1",
-    "sync state.db #2",
-    "sync state.db #3",
-)
 ROUND_S = 2.0
-
-
-def specs_of(*prefixes: str) -> tuple[RoundSpec, ...]:
-    return tuple(
-        RoundSpec(name, round_.weight, round_.place, round_.minimum, round_.needs, name in SWEEPS)
-        for name, round_ in ROUNDS.items()
-        if name.startswith(prefixes) and round_.weight and round_.place == "any"
-    )
 
 
 def ended(planned: PlannedRound, *, occurs: bool = True, missed: str = "") -> RoundEnded:
