@@ -2,6 +2,7 @@
 
 import itertools
 import math
+import os
 import time
 from collections import defaultdict
 from collections.abc import Callable, Collection, Generator, Iterator
@@ -14,6 +15,7 @@ from msgspec import structs
 from bench.core.analysis.periods import likely_round
 from bench.core.case import Case
 from bench.core.coverage import RoundResult
+from bench.core.secrets import of_variables
 from bench.core.verdict import Verdict
 from bench.replays import case_file
 from bench.replays.known import KnownFinding
@@ -73,6 +75,7 @@ class Search:
         self.runner = runner
         self.keep_going = keep_going
         self._bundle = Bundle.of(space.system)
+        self._secrets = {*of_variables(os.environ), *space.system.secrets, *space.system.definition.secrets}
         self._remembered = memory.load(runner.runs, space.system)
         self.memory = self._remembered
         """The attempts of earlier searches, and of this one's finished cases."""
@@ -206,7 +209,7 @@ class Search:
             steps = {family: swept.recurring(family) for family in swept.listings}
             self.memory = structs.replace(self.memory.with_rounds(result.coverage.results, self._began_at), steps=steps)
             with suppress(OSError):  # No verdict needs it, and the result's own file reports a full disk.
-                memory.save(self.runner.runs, self.space.system, self.memory)
+                memory.save(self.runner.runs, self.space.system, self.memory, self._secrets)
 
     def _read_events(self, workers: WorkerPool, running: Collection[int]) -> None:
         rounds = {spec.name for spec in self.space.rounds}

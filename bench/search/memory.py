@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
-import os
 import statistics
 from collections.abc import Iterable, Mapping
 from pathlib import Path
@@ -21,7 +20,7 @@ from msgspec.structs import replace
 
 from bench.core.coverage import RoundResult
 from bench.core.files import MIB, read_at_most
-from bench.core.secrets import Secrets, of_variables
+from bench.core.secrets import Secrets
 from bench.runs import store
 from bench.runs.private_files import write_atomically
 from bench.scenarios.rounds import SWEEPS
@@ -116,9 +115,9 @@ def load(runs: Path, system: SystemSpec) -> Memory:
     return Memory(entries, steps)
 
 
-def save(runs: Path, system: SystemSpec, memory: Memory) -> None:
-    """Replace this system's memory in the folder of runs, atomically. Raises OSError."""
-    secrets = Secrets({*of_variables(os.environ), *system.secrets, *system.definition.secrets})
+def save(runs: Path, system: SystemSpec, memory: Memory, given: Iterable[str] = ()) -> None:
+    """Replace this system's memory in the folder of runs, atomically, without the `given` secrets. Raises OSError."""
+    secrets = Secrets(given)
 
     def is_public(text: str) -> bool:  # A step has the name of a node's file.
         return not secrets.within(text.encode(errors="replace"))

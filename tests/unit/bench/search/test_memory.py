@@ -131,11 +131,10 @@ def test_a_damaged_or_foreign_file_is_an_empty_memory(old: str, new: str, tmp_pa
     assert memory.load(tmp_path, DEFAULT_SYSTEM) == Memory()
 
 
-def test_the_file_has_no_step_with_a_secret(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(SystemSpec, "secrets", frozenset({"Zq81-hunter2"}))
+def test_the_file_has_no_step_with_a_secret(tmp_path: Path) -> None:
     step = "sync Zq81-hunter2.db #1"
     remembered = Memory({f"sweep_append[kill] at `{step}`": Entry(1)}, {"sweep_append": (step,)})
-    memory.save(tmp_path, DEFAULT_SYSTEM, remembered)
+    memory.save(tmp_path, DEFAULT_SYSTEM, remembered, ["Zq81-hunter2"])
     assert "hunter2" not in (tmp_path / memory.FILE).read_text()
 
 
