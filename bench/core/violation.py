@@ -137,7 +137,7 @@ class Precondition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
 
 
 class Causes(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """What distinguishes a violation from others with its symptom. Immutable; all arguments are keywords.
+    """The evidence that separates violations with the same symptom. Immutable; all arguments are keywords.
 
     The bench derives it from a failure, for the known findings of docs/guides/ci.md. Texts are stored as hashes.
     """

@@ -1,4 +1,4 @@
-"""What earlier searches of a system have attempted, across its builds, so that the next one can run something else.
+"""The attempts of a system's earlier searches, across its builds, so that the next search runs other rounds.
 
     runs/search-memory.json
 
@@ -58,7 +58,7 @@ class Memory(msgspec.Struct, frozen=True):
     """The attempts on one system."""
 
     entries: dict[str, Entry] = {}
-    """By a round's name, by `PlannedRound.pair`, and for a step by the text of its `PlannedRound`."""
+    """The attempts by a round's name, by `PlannedRound.pair`, or for a step by the text of its `PlannedRound`."""
     steps: dict[str, tuple[str, ...]] = {}
     """The steps of each activity, by the family of its sweeps. Listing them anew would take much of a short search."""
 

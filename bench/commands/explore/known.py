@@ -1,4 +1,4 @@
-"""What a search says about its known findings."""
+"""The known findings in the result of a search."""
 
 from collections.abc import Iterator
 from typing import NamedTuple
@@ -16,7 +16,7 @@ class KnownRow(NamedTuple):
     cases: int
     """The number of the search's cases that had the finding."""
     replay: str
-    """The command that can tell whether it is fixed."""
+    """The command that confirms a fix."""
 
     @property
     def text(self) -> str:

@@ -165,7 +165,7 @@ def with_public_builds(case: Case) -> Case:
 
 
 def _for_receiver(case: Case) -> Case:
-    """Also leave out a build without a commit or a name. The receiver's own could not be told from it."""
+    """Apply `with_public_builds`, and drop a build without a commit or a name, which would equal the receiver's."""
     public = with_public_builds(case)
     return public if public.build and public.build.title else structs.replace(public, build=None)
 

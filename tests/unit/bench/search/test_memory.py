@@ -1,4 +1,4 @@
-"""What a search remembers, and how that and its time limit order the rounds."""
+"""The memory and the time limit of a search, and their effect on the order of rounds."""
 
 import json
 import math
