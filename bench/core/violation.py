@@ -140,6 +140,7 @@ class Causes(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     """The evidence that separates violations with the same symptom. Immutable; all arguments are keywords.
 
     The bench derives it from a failure, for the known findings of docs/guides/ci.md. Texts are stored as hashes.
+    Raises UserError for a field of the wrong type.
     """
 
     message: str = ""
@@ -154,6 +155,9 @@ class Causes(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     """Whether an outage had "one node" or "several nodes". It is no hash."""
     step: str = ""
     """The activity and the step of the sweep that caused the violation, if any. It is no hash."""
+
+    def __post_init__(self) -> None:
+        convert_fields(self)
 
 
 class StoredViolation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
