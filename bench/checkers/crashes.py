@@ -122,7 +122,7 @@ def _fault_before(exited: Exit, evidence: Evidence) -> str:
 
 
 def _panic_result(panics: list[Logged], last: Logged | Exit) -> CheckResult:
-    first, *others = [message_of(panic.line) for panic in panics]
+    first, *others = [message_of(panic.line) + panic.where for panic in panics]
     phrase = f"logged: {first}"
     if isinstance(last, Exit):
         _, how = _describe_exit(last)

@@ -5,6 +5,8 @@ import re
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 
+from msgspec import structs
+
 from bench.checkers.fault_coverage import bypass_reason
 from bench.checkers.preconditions import precondition_of
 from bench.checkers.suspects import LOSSES, OLD_READS, cause_hash_of, serving_node_notes, signature_of
@@ -55,6 +57,8 @@ RECENT_WINDOW_S = 5.0
 """How long a fault or a log line counts as recent. Multiplied by the timeout scale."""
 HUNG_MARGIN_S = 2.0
 """A client is hung if it waits this much longer than its timeout."""
+SAME_OUTPUT_S = 0.1
+"""The time within which the bench records a line, and the exception that it completes."""
 MAX_NOTES_OF_A_KIND = 3
 MAX_OTHER_ANOMALIES = 2
 HOLD_NOTE = "a cut in the mode `hold` is not a partition: the stalled proxy still accepts connections and data"
@@ -272,7 +276,7 @@ def _node_notes(result: CheckResult, evidence: Evidence, since_s: float, at_s: f
     damaged = {str(period.target) for period in begun if period.facts.damages_files}
     if damaged:
         yield f"the bench had damaged the files of {listed(sorted(damaged))}; Raft assumes that synced data survives"
-    lines = [logged for logged in evidence.records(Logged) if not (logged.panic or logged.is_survived_exception)]
+    lines = _noteworthy_lines(evidence)
     for records in (lines, list(evidence.records(Evicted)), list(evidence.records(PortTaken))):
         earlier = [record for record in records if since_s <= record.at_s <= at_s]
         own = [record for record in earlier if record.node in result.nodes]
@@ -280,6 +284,19 @@ def _node_notes(result: CheckResult, evidence: Evidence, since_s: float, at_s: f
         if relevant:
             last = relevant[-1]
             yield f"at {last.at_s:.4f} {last.node} {last.phrase}"
+
+
+def _noteworthy_lines(evidence: Evidence) -> list[Logged]:
+    """Return the suspicious and the expected log lines. One that ends a traceback gets the place of its exception."""
+    lines: list[Logged] = []
+    for logged in evidence.records(Logged):
+        if not (logged.panic or logged.is_survived_exception):
+            lines.append(logged)
+        elif logged.place and lines:
+            last = lines[-1]
+            if last.node == logged.node and logged.line.endswith(last.line) and logged.at_s < last.at_s + SAME_OUTPUT_S:
+                lines[-1] = structs.replace(last, place=logged.place)
+    return lines
 
 
 def _bench_notes(result: CheckResult, evidence: Evidence, since_s: float, at_s: float) -> Iterator[str]:

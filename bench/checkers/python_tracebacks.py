@@ -24,7 +24,11 @@ BARE_THREAD = "Exception ignored in thread started by"
 BEGINNINGS = (TRACEBACK, THREAD, BARE_THREAD)
 NO_NAME = "without a name"
 CHAINED = re.compile(r"During handling of the above exception|The above exception was the direct cause")
-FRAME = re.compile(r'(?P<prefix>.*?)(?: +\| )?  File "(?:.*/)?(?P<file>.*)", line \d+, in (?P<function>\S+)')
+FRAME = re.compile(
+    r'(?P<prefix>.*?)(?: +\| )?  File "(?P<folder>.*/)?(?P<file>.*)", line (?P<line>\d+), in (?P<function>\S+)'
+)
+STANDARD_LIBRARY = re.compile(r".*/lib(64)?/python3[.\dt]*/(?!\w+-packages/)|<frozen ")
+INSTALLED_PACKAGE = re.compile(r".*/\w+-packages/")
 GROUP_MARGIN = re.compile(r"^ +\|( |$)")
 GROUP_RULE = re.compile(r" +(?P<opens>\+-)?\+-{16}(?P<closes>-{20})?")
 """The line above each member of an exception group, or below the last one."""
@@ -64,6 +68,8 @@ class LoggedException(NamedTuple):
     """The class and the first line of the message, as in "KeyError: 'x'"."""
     thread: str = ""
     """The name of the thread that crashed with it. Empty if the node caught it, or if it is a connection's error."""
+    place: str = ""
+    """The program's innermost frame with its statement, as in "store.py:5 assert index > applied"."""
 
 
 def is_connection_error(line: str) -> bool:
@@ -92,6 +98,11 @@ class _Traceback:
     """The file and function of the last frame so far."""
     source: str = ""
     """The code that is quoted for that frame."""
+    place: str = ""
+    """The program's last frame so far. Without one, a package's frame stands in, and then the standard library's."""
+    place_rank: int = 0
+    awaits_statement: bool = False
+    """Whether the next line of source belongs to `place`."""
     is_group: bool = False
     group_size: int = 0
     """The number of members that Python prints for the last exception group."""
@@ -104,6 +115,18 @@ class _Traceback:
         self.prefix = re.compile(r"\d+".join(map(re.escape, re.split(r"\d+", frame["prefix"]))))
         self.frame = f"{frame['file']} {frame['function']}"
         self.source = ""
+        path = f"{frame['folder'] or ''}{frame['file']}"
+        rank = 0 if STANDARD_LIBRARY.match(path) else 1 if INSTALLED_PACKAGE.match(path) else 2
+        self.awaits_statement = rank >= self.place_rank
+        if self.awaits_statement:
+            self.place = f"{frame['file']}:{frame['line']}"
+            self.place_rank = rank
+
+    def quote(self, source: str) -> None:
+        self.source += source
+        if self.awaits_statement and source.strip(" ^~"):
+            self.place += f" {source.strip()}"
+        self.awaits_statement = False
 
     def without_prefix(self, line: str) -> str:
         found = self.prefix and self.prefix.match(line)
@@ -123,7 +146,7 @@ class _Traceback:
     def result(self, line: str) -> LoggedException:
         is_ended = END_OF_STREAM.match(line) and ON_SOCKET.search(f"{self.frame} {self.source}")
         is_closed = is_ended or (self.frame, line) == CLOSED_LISTENER
-        return LoggedException(line, "" if is_closed or is_connection_error(line) else self.thread)
+        return LoggedException(line, "" if is_closed or is_connection_error(line) else self.thread, self.place)
 
 
 class TracebackReader:
@@ -238,7 +261,7 @@ class TracebackReader:
         if rule := GROUP_RULE.match(line):
             yield from self._end_member(traceback, rule)
         elif text.startswith(" "):
-            traceback.source += text
+            traceback.quote(text)
         elif traceback.is_group and (group := GROUP.search(text)):
             traceback.group_size = min(int(group["size"]), MAX_GROUP_SIZE)
         elif CHAINED.match(text):
@@ -269,6 +292,8 @@ class TracebackReader:
         if traceback.member and not rule["opens"]:
             yield from self._report(traceback, traceback.member)
         traceback.member = ""
+        traceback.place = ""
+        traceback.place_rank = 0
         if rule["opens"]:
             traceback.members_left.append(traceback.group_size)
         if not traceback.members_left:
@@ -284,6 +309,8 @@ class TracebackReader:
             self._open.pop()
 
     def _report(self, traceback: _Traceback, line: str) -> Iterator[LoggedException]:
+        if self._die_together or any(other is not traceback for other in self._open):
+            traceback.place = ""  # The frames of overlapping tracebacks may be mixed up.
         exception = traceback.result(line)
         self._is_chain_end = traceback.may_be_cause
         others = [other for other in self._open if other is not traceback]

@@ -535,10 +535,16 @@ class Logged(NodeRecord, frozen=True):
     """The patterns of `expected` that the whole line matches."""
     is_survived_exception: bool = False
     """Whether the line is a Python exception that is no crash, because it was caught or is a connection's error."""
+    place: str = ""
+    """For a Python exception, the program's innermost frame with its statement."""
 
     @property
     def phrase(self) -> str:
-        return f"logged: {self.line}"
+        return f"logged: {self.line}{self.where}"
+
+    @property
+    def where(self) -> str:
+        return f", at {self.place}" if self.place else ""
 
 
 class UnrecordedRequest(NodeRecord, frozen=True):

@@ -109,7 +109,9 @@ def attach_exceptions(item: pytest.Item, lines: Iterable[str]) -> None:
 
 
 def survived_exceptions(timeline: Iterable[Record]) -> list[str]:
-    return [logged.line for logged in select(timeline, Logged) if logged.is_survived_exception]
+    """Return each exception that was no crash. Its place stands in for a missing message."""
+    survived = (logged for logged in select(timeline, Logged) if logged.is_survived_exception)
+    return [f"{each.line}: {each.place}" if each.place and ":" not in each.line else each.line for each in survived]
 
 
 def exceptions_line(logged: Iterable[tuple[str, str]]) -> str:

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from itertools import chain, islice
 
 from bench.checkers.logs import CAUSE, LogPatterns, readable
-from bench.checkers.python_tracebacks import TracebackReader
+from bench.checkers.python_tracebacks import STANDARD_LIBRARY, TracebackReader
 from bench.checkers.waivers import LATE_LINES_S
 from bench.core.evidence import Evidence, LogLine
 from bench.core.timeline import Started
@@ -19,7 +19,7 @@ LINES_BEFORE_PANIC = 3
 PANIC_WINDOW_S = 5
 """A panic explains a crash only if it comes within this time of the process's last line."""
 FRAME = re.compile(r"\s+at ")
-PYTHON_LIBRARY_FRAME = re.compile(r'  File ".*/lib/python3[.\d]*/(?!\w+-packages/)')
+PYTHON_LIBRARY_FRAME = re.compile(f'  File "(?:{STANDARD_LIBRARY.pattern})')
 RUST_PLACE = "panicked at "
 RUST_RUNTIME_FRAME = re.compile(r"\s*\d+: +(0x\w+ - )?(<?(std|core|alloc)::|_*rust(_begin|c\b)|<\S+ as core::)")
 

@@ -98,20 +98,20 @@ class ErrorScanner:
     def _record_exception(self, node: str, exception: LoggedException) -> None:
         now_s = self._timeline.clock()
         shown = self._hide(exception.line)[:MAX_SHOWN_CHARS]
-        message = VOLATILE.sub("#", shown)
+        place = self._hide(exception.place)[:MAX_SHOWN_CHARS]
+        message = VOLATILE.sub("#", shown) + place
         if exception.thread:
             heading = f"Exception in thread {exception.thread}: "
             texts = (exception.line, heading + exception.line)
             matches = tuple(pattern for pattern in self._expected if any(re.search(pattern, text) for text in texts))
             if self._is_new((node, LoggedException, matches), message):
-                self._timeline.record(
-                    Logged(now_s, node, self._hide(heading) + shown, exception_pattern(shown), matches)
-                )
+                line = self._hide(heading) + shown
+                self._timeline.record(Logged(now_s, node, line, exception_pattern(shown), matches, place=place))
             return
         recorded = self._survived[node, shown.partition(":")[0]]
         if message not in recorded and len(recorded) < MAX_MESSAGES_OF_CLASS:
             recorded.add(message)
-            self._timeline.record(Logged(now_s, node, shown, is_survived_exception=True))
+            self._timeline.record(Logged(now_s, node, shown, is_survived_exception=True, place=place))
 
     def _is_new(self, kind: object, message: str) -> bool:
         """Note a message, and return whether it is neither a repeat nor part of a flood of its kind."""

@@ -11,6 +11,7 @@ import pytest
 from bench.backends.live.log import MAX_MESSAGES_OF_CLASS, ErrorScanner
 from bench.checkers.crashes import no_node_crashes
 from bench.checkers.logs import LogPatterns
+from bench.checkers.notes import with_notes
 from bench.checkers.python_tracebacks import is_connection_error
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
@@ -243,3 +244,21 @@ def test_records_have_no_secrets_and_few_repeats() -> None:
     records = scan([*caught, *death("OSError: hunter2")])
     assert len(records) == MAX_MESSAGES_OF_CLASS + 1
     assert "hunter2" not in repr(records)
+
+
+@pytest.mark.parametrize(
+    ("statement", "line"), [("assert position > 9", "AssertionError"), ("json.loads('{')", "JSONDecodeError")]
+)
+def test_a_crash_names_the_innermost_statement_of_the_program(statement: str, line: str, tmp_path: Path) -> None:
+    records = scan(output_of(f"def apply(position):\n    {statement}\nrun(apply, 4)", tmp_path))
+    (crash,) = no_node_crashes(Evidence((), {}, (Started(0, "n1"), *records)))
+    assert line in crash.reason
+    assert crash.reason.endswith(f", at server.py:{len(PREAMBLE.splitlines()) + 2} {statement}")
+
+
+def test_a_caught_assertion_names_its_statement_without_secrets(tmp_path: Path) -> None:
+    program = "def check():\n    assert not 'hunter2'\nduring(check, traceback.print_exc)"
+    records = scan(output_of(program, tmp_path))
+    outage = CheckResult("check", Verdict.OUTAGE, "no writes", 21.0, nodes=("n1",))
+    noted = with_notes(outage, Evidence((), {}, (Started(0, "n1"), *records)))
+    assert any(note.endswith("assert not '***'") for note in noted.notes)
