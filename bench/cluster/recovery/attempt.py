@@ -31,7 +31,7 @@ from bench.cluster.restarts import ready_after_restart_s
 from bench.core.analysis import views
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Join, Operation, Request
-from bench.core.status import UNKNOWN_ROLE, divergence, lagging, leader_among
+from bench.core.status import UNKNOWN_ROLE, NodeStatus, divergence, lagging, leader_among
 from bench.core.timeline import BareMajority, FaultBegan, RecoveryBegan, RecoveryFailure, StartSuppressed, select
 from bench.core.workload import NextRead, OpGenerator, Rate, Workload, shard_keys, until_done
 from bench.verdicts.checklist import (
@@ -246,10 +246,15 @@ class RecoveryAttempt:
         details = views.describe_disagreements(backend.timeline, backend.membership())
         return RecoveryError(RecoveryFailure(backend.now_s, views.summary(found), nodes, details, is_about_views=True))
 
-    def _error(self, reason: str, nodes: Sequence[str] = ()) -> RecoveryError:
-        """Return a RecoveryError that lists each node's status, the affected `nodes` first in case of truncation."""
+    def _error(
+        self, reason: str, nodes: Sequence[str] = (), polled: Mapping[str, NodeStatus | None] | None = None
+    ) -> RecoveryError:
+        """Return a RecoveryError that lists each node's status, the affected `nodes` first in case of truncation.
+
+        `polled` has the statuses that the reason is about. A later poll could contradict it.
+        """
         self._backend.poll_statuses(at_once=True)
-        statuses = self._backend.statuses().items()
+        statuses = {**self._backend.statuses(), **(polled or {})}.items()
         known = {node: status for node, status in statuses if status is None or status.role != UNKNOWN_ROLE}
         order = dict.fromkeys([*nodes, *known])
         details = tuple(f"{node}: {known[node] or 'no response'}" for node in order if node in known)
@@ -324,14 +329,14 @@ class RecoveryAttempt:
         backend = self._backend
         statuses = running_statuses(backend)
         if silent := [node for node in backend.membership().members if node in statuses and not statuses[node]]:
-            return self._error(f"{listed(silent)} did not respond", silent)
+            return self._error(f"{listed(silent)} did not respond", silent, statuses)
         if "workload" in self._began.lacks and (error := self._error_of_views()):
             return error
         leader = leader_among(statuses.values())
         if leader and not self._can_write_to_shards() and (keys := leaderless_shards(backend)):
             return self._error(f"no node leads the shard of {listed(keys)}")
         affected = sorted(lagging(statuses), key=lambda node: statuses[node] is leader)
-        failure = self._error(divergence(statuses.values()), affected).failure
+        failure = self._error(divergence(statuses.values()), affected, statuses).failure
         behind = [status for node in affected if (status := statuses[node]) is not leader]
         if leader and behind and all(status and status.leader == leader.name for status in behind):
             failure = msgspec.structs.replace(failure, is_about_copy=True)

@@ -2,6 +2,7 @@
 
 import math
 import random
+import re
 from collections.abc import Callable
 from dataclasses import replace
 
@@ -10,7 +11,7 @@ import pytest
 from bench.backends.simulated.backend import SimulatedBackend, SimulatedCluster, why_not_simulated
 from bench.checkers.liveness import service_recovers
 from bench.cluster.cluster import Cluster
-from bench.cluster.recovery.attempt import RecoveryAttempt, new_recovery
+from bench.cluster.recovery.attempt import RecoveryAttempt, RecoveryError, new_recovery
 from bench.cluster.recovery.convergence import Convergence
 from bench.cluster.recovery.phase import RecoveryPhase
 from bench.cluster.recovery.probes import Probes, lacks_leader, single_write
@@ -127,6 +128,23 @@ def test_a_member_that_writes_do_not_bring_back_is_an_outage(distortion: Distort
     if distortion is followers_are_stuck:
         affected = ended.failure.details[0].partition(":")[0]
         assert ended.failure.reason.startswith(affected), "the status of the affected node comes first"
+
+
+def test_an_outage_shows_the_statuses_that_its_headline_is_about(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = distorted(followers_are_stuck)
+    backend = cluster.backend
+
+    def catch_up_at_the_last_poll(*, at_once: bool = False) -> None:
+        if at_once:
+            monkeypatch.setattr(backend, "distortion", None)
+
+    attempt = RecoveryAttempt(backend, WORKLOADS["keys"], new_recovery(backend, WORKLOADS["keys"]))
+    stuck = [str(status) for status in backend.statuses().values() if status and status.role != "Leader"]
+    monkeypatch.setattr(backend, "poll_statuses", catch_up_at_the_last_poll)
+    with pytest.raises(RecoveryError, match="did not catch up") as raised:
+        attempt.run()
+    applied = re.compile(r"applied\D*(\d+)")
+    assert applied.findall(" ".join(raised.value.failure.details[:2])) == applied.findall(" ".join(stuck)) == ["1", "1"]
 
 
 @pytest.mark.parametrize("distortion", CORRECT)
