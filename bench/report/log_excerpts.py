@@ -53,13 +53,24 @@ def _end_s(evidence: Evidence, result: CheckResult | None) -> float:
 def application_excerpts(
     log: Iterable[LogLine], evidence: Evidence, result: CheckResult | None
 ) -> dict[str, list[str]]:
-    """Return {heading: lines} with each application's last output before `result`. Similar lines are not merged."""
+    """Return {heading: lines} with each application's last output before `result`.
+
+    A repeated line appears once. Lines that are only similar are not merged, because their numbers may be the evidence.
+    """
     until_s = _end_s(evidence, result)
-    last: dict[str, deque[LogLine]] = {name: deque(maxlen=APPLICATION_LINES) for name in evidence.applications}
+    last = {name: deque[tuple[LogLine, int]](maxlen=APPLICATION_LINES) for name in evidence.applications}
     for line in log if last else ():
         if line.node in last and line.at_s <= until_s + LATE_OUTPUT_S:
-            last[line.node].append(line)
-    return {f"the last lines of {name}": list(map(_format, lines)) for name, lines in last.items() if lines}
+            lines = last[line.node]
+            first, count = lines.pop() if lines and lines[-1][0].message == line.message else (line, 0)
+            lines.append((first, count + 1))
+    return {
+        f"the last lines of {name}": [
+            _format(line) + (f" ({count} times)" if count > 1 else "") for line, count in lines
+        ]
+        for name, lines in last.items()
+        if lines
+    }
 
 
 def error_excerpt(evidence: Evidence, result: CheckResult | None, limit: int = 0) -> dict[str, list[str]]:

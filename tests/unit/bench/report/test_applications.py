@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from bench.core.analysis.periods import active_faults
-from bench.core.evidence import Evidence
+from bench.core.evidence import Evidence, LogLine
 from bench.core.timeline import ApplicationStarted, ApplicationStopped, Killed, ScenarioEnded, Started, Status
 from bench.core.verdict import CheckResult, Verdict
 from bench.report.brief import events
@@ -15,7 +15,7 @@ from bench.report.causes import black_box_causes, select_causes
 from bench.report.chart import chart_of
 from bench.report.drawing import svg
 from bench.report.link_matrix import summarize_links
-from bench.report.log_excerpts import log_excerpts
+from bench.report.log_excerpts import application_excerpts, log_excerpts
 from bench.report.shapes import Group
 from bench.runs.store import LOG
 from bench.scenarios import test_basics
@@ -133,3 +133,9 @@ def test_a_failed_test_shows_its_last_fault_even_after_a_long_wait() -> None:
     explanation = black_box_causes(failed, Evidence((), {}, timeline), 60)
 
     assert [event.at_s for event in explanation.events[:-1]] == [1, 2]
+
+
+def test_a_repeated_line_of_an_application_does_not_bury_the_one_before() -> None:
+    log = [LogLine("worker", 2.0, "connection lost"), *[LogLine("worker", 3.0, "retrying")] * 40]
+    (lines,) = application_excerpts(log, Evidence((), {}, TIMELINE), FAILED).values()
+    assert lines == ["   2.0000  connection lost", "   3.0000  retrying (40 times)"]
