@@ -4,7 +4,7 @@ import click
 
 from bench.commands.common.options import cluster_command
 from bench.control.client import send_command
-from bench.core.text.phrases import short
+from bench.core.values import shown
 from bench.workloads import WORKLOADS
 from bench.workloads.custom import OWN
 from bench.workloads.key_value.requests import Freshness, Put, check_key
@@ -51,8 +51,7 @@ def put_command(key: str, value: str, node: str | None, name: str) -> None:
     """
     Put(key, value).validate()
     written = send_command(name, "put", key=key, value=value, node=node)
-    shown = short(value) if value.isprintable() else repr(short(value))
-    click.echo(f"{key} = {shown}, {_acknowledged(written)}")
+    click.echo(f"{key} = {shown(value)}, {_acknowledged(written)}")
 
 
 @cluster_command("delete greeting")

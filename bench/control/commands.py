@@ -11,6 +11,7 @@ from typing import Annotated, Any, Literal, cast
 import msgspec
 
 from bench.backends.live.backend import LiveCluster
+from bench.checkers import edn
 from bench.cluster.backend.injector import Resolve
 from bench.cluster.backend.shards import shard_leaders
 from bench.control import handover
@@ -26,7 +27,6 @@ from bench.core.analysis.stacks import healthy_dumps
 from bench.core.errors import UnknownNodeError
 from bench.core.operations import AdminRequest, Invoke, Join, Leave, Operation, Outcome, TakeSnapshot, Transfer
 from bench.core.status import NodeStatus, leader_among, members_of
-from bench.core.text import phrases
 from bench.core.text.phrases import describe_blockers
 from bench.core.timeline import (
     HELD,
@@ -38,6 +38,7 @@ from bench.core.timeline import (
     UnsyncedDataLost,
     select,
 )
+from bench.core.values import NO_VALUE, formatted
 from bench.report.link_matrix import groups_of, link_label
 from bench.report.stacks import stack_lines
 from bench.systems.spec import SystemSpec
@@ -666,7 +667,7 @@ def _describe_outcome(operation: Operation) -> str:
         return "refused" if operation.outcome is Outcome.FAILED else "not confirmed"
     if not isinstance(operation.request, Get):
         return "acknowledged"
-    return "no value" if operation.value is None else f'"{phrases.short(operation.value)}"'
+    return NO_VALUE if operation.value is None else formatted(operation.value, edn.text)
 
 
 def _reported_members(statuses: Iterable[NodeStatus | None]) -> dict[str, str]:

@@ -7,6 +7,7 @@
 * The cluster has `capabilities`, reports each node's `status`, and raises `errors`.
 * Outputs: a run leaves `evidence`, which is the `history`, the `timeline` and the nodes' traces. Checkers turn the
   evidence into a `verdict`, and `coverage` counts what was tested. `violation` identifies a failure across runs.
+  `values` shows keys and values, so that their differences are visible.
 * Subpackages: `analysis` derives shared facts from the evidence, `text` formats it for display, and `user_code` runs a
   user's Python files.
 """

@@ -15,6 +15,7 @@ from typing import Any, ClassVar, NamedTuple, Self
 
 import msgspec
 
+from bench.core.values import formatted
 from faults.arguments import convert_fields
 from faults.errors import UserError
 
@@ -96,7 +97,7 @@ class Request(
 
     def describe(self) -> str:
         """Return the request as a short phrase."""
-        return " ".join([self.function, *map(reprlib.repr, self.arguments)])
+        return " ".join([self.function, *map(formatted, self.arguments)])
 
     def describe_with_sequence(self) -> str:
         """Return the request as a short phrase, with a suffix such as "(write 3)" if it has a sequence number."""

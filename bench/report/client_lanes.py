@@ -61,19 +61,21 @@ class ClientLanes:
 
     def lanes(self, individual: Collection[int]) -> Iterator[Lane]:
         """Yield the clients' chart lanes. `individual` indexes the `background` operations that get their own bars."""
-        for op, note in sorted(self.cited, key=lambda cited: _key(cited[0]) == self._wrong):
-            yield self._own_lane(op, Group.EVIDENCE, note)
-        for op in self.scripted:
-            yield self._own_lane(op, Group.SCENARIO)
-        chosen = {id(self.background[index]) for index in individual}
-        for row in _rows(self.background):
-            yield Lane(group=Group.CLIENTS, name=_row_label(row), spans=tuple(self._bars(row, chosen)))
+        cited = sorted(self.cited, key=lambda cited: _key(cited[0]) == self._wrong)
+        chosen = {id(self.background[index]): self.background[index] for index in individual}
+        with phrases.compared(op for op, _ in cited):  # With more values, others could displace their difference.
+            lanes = [self._own_lane(op, Group.EVIDENCE, note) for op, note in cited]
+            with phrases.compared([*self.scripted, *chosen.values()]):
+                lanes += [self._own_lane(op, Group.SCENARIO) for op in self.scripted]
+                for row in _rows(self.background):
+                    lanes.append(Lane(group=Group.CLIENTS, name=_row_label(row), spans=tuple(self._bars(row, chosen))))
+        yield from lanes
         yield from self._charts()
 
     def _own_lane(self, op: Operation, group: Group, note: str = "") -> Lane:
         bar = self._bar(op)
+        text = phrases.operation(phrases.focused(op, self._objects))
         kind = "wrong" if _key(op) == self._wrong else bar.kind
-        text = phrases.cited_operation(op, [other for other, _ in self.cited], self._objects)
         label = f"{text}; {note}" if note else text
         return Lane(group=group, name=f"client {op.client}", spans=(bar._replace(kind=f"{kind} alone", label=label),))
 

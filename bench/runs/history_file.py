@@ -4,9 +4,19 @@ import sys
 import traceback
 from collections.abc import Iterable, Sequence
 
-from bench.checkers.linearizability.calls import describe_call
+from bench.checkers.linearizability.calls import BUDGET, describe_call
 from bench.checkers.linearizability.checker import Budget, LinearizabilityResult, check_linearizable
-from bench.checkers.linearizability.models import ILLEGAL, READS, Call, Model, format_value, register
+from bench.checkers.linearizability.models import (
+    ILLEGAL,
+    READS,
+    Call,
+    Model,
+    compared_calls,
+    counter,
+    format_value,
+    register,
+    set_model,
+)
 from bench.checkers.linearizability.order_search import ObjectHistory
 from bench.checkers.linearizability.sets_and_counters import check_in_one_pass
 from bench.core.user_code.timeouts import TimeLimitError, time_limit
@@ -17,6 +27,11 @@ from faults.unpatched import time
 
 MAX_CONFIGURATIONS = 2_000_000
 """The number of search states that the linearizability check may cache: about half a GiB."""
+KNOSSOS = "note: Knossos accepts every read of nil, so it misses this; here, nil means that there is no value"
+"""The source is `CASRegister` in knossos.model."""
+MAELSTROM = "note: Maelstrom checks only the final reads of a counter, so it misses this; here, every read counts"
+"""The source is maelstrom.workload.pn-counter."""
+JEPSEN_SET = "note: by default, Jepsen accepts a set's stale reads and the element of a failed add, so it may miss this"
 
 
 def check_readings(readings: Sequence[list[Call]], model: Model, seconds: float) -> tuple[Verdict, str, Iterable[str]]:
@@ -44,14 +59,44 @@ def check_calls(calls: list[Call], model: Model, seconds: float) -> tuple[Verdic
             advice = "for transactions, pass --model list-append --isolation LEVEL"
         result = LinearizabilityResult(Verdict.ERROR, f"{result.reason}: {advice}")
     found = result.counterexample
-    details = found.lines(describe_call) if found else dict.fromkeys(map(describe_call, result.involved))
+    with compared_calls(result.involved):
+        details = found.lines(describe_call) if found else dict.fromkeys(map(describe_call, result.involved))
     reason = result.reason
     is_register = model.step is register.step or (model is MODELS["kv"] and all(map(register.supports, calls)))
     if found and is_register and _precedes_writes(found.call, calls):
         initial = format_value(model.initial) if model.step is register.step else "nil"
         reason += f"; no write had completed before it, and the model begins with {initial}"
         reason += "; for another first value, pass --model register --initial VALUE"
+    if found and is_register and _needs_read_of_nil(found.call, calls, model):
+        details = [*details, KNOSSOS]
+    elif result.verdict is Verdict.INVALID and model is counter and _is_before_final_read(result, calls):
+        details = [*details, MAELSTROM]
+    elif result.verdict is Verdict.INVALID and model is set_model and not result.reason.startswith("lost"):
+        details = [*details, JEPSEN_SET]
     return result.verdict, reason, details
+
+
+def _needs_read_of_nil(wrong: Call, calls: Iterable[Call], model: Model) -> bool:
+    """Return whether the calls up to the `wrong` one have a legal order if a `:read` of nil may return anything."""
+
+    def is_read_of_nil(call: Call) -> bool:
+        return call.function == "read" and call.known and call.response is None
+
+    if is_read_of_nil(wrong):
+        return True
+    begun = [call for call in calls if call.key == wrong.key and call.invoked_s <= wrong.completed_s]
+    others = [call for call in begun if not is_read_of_nil(call)]
+    if len(others) == len(begun):
+        return False
+    prefix = [call._replace(known=False) if call.completed_s > wrong.completed_s else call for call in others]
+    return check_linearizable(prefix, model, BUDGET).verdict is Verdict.VALID
+
+
+def _is_before_final_read(result: LinearizabilityResult, calls: Iterable[Call]) -> bool:
+    """Return whether the client of the wrong read has read again."""
+    wrong = result.counterexample.call if result.counterexample else result.involved[-1]
+    later = (call for call in calls if call.client == wrong.client and call.invoked_s > wrong.invoked_s)
+    return any(call.function in READS for call in later)
 
 
 def _linearize(calls: list[Call], model: Model, seconds: float) -> LinearizabilityResult:

@@ -22,12 +22,12 @@ from bench.core.analysis.periods import after_awake, cluster_fault_periods
 from bench.core.checker import Checker, Final, Reads, Scope
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Request
-from bench.core.text.phrases import short
+from bench.core.text.phrases import compared
 from bench.core.timeline import BenchFroze
+from bench.core.values import quoted, shown
 from bench.core.verdict import Anomaly, Check, CheckResult, Verdict, passed
 from bench.core.workload import KeyState, OpGenerator, WasWritten, Workload
 from bench.workloads.key_value import STALE_READS
-from bench.workloads.key_value.anomalies import shown_value
 from bench.workloads.key_value.histories import KeyHistory, key_histories
 from bench.workloads.key_value.requests import NO_KEY, Delete, Get, Put
 from bench.workloads.key_value.unrecorded import without_shared_keys
@@ -221,8 +221,8 @@ def replicas_agree(evidence: Evidence) -> CheckResult:
         if differ and is_overdue:
             waited_s = min(read.invoked_s for read in reads) - quiet_s
             others = [read.value for read in reads]
-            values = [f"{read.node} read {shown_value(read.value, *others)}" for read in reads]
-            reason = f"the replicas of {short(history.key)} still differ {waited_s:.0f} s "
+            values = [f"{read.node} read {quoted(read.value, *others)}" for read in reads]
+            reason = f"the replicas of {shown(history.key)} still differ {waited_s:.0f} s "
             reason += f"after its last write and the last fault: {listed(values)}"
             # No wait is long enough to prove that they will never agree.
             result = replace(violation(check, reason, *reads), verdict=Verdict.OUTAGE, since_s=quiet_s)
@@ -245,7 +245,7 @@ def writes_survive_eventually(evidence: Evidence) -> CheckResult:
     if lost := [state for state in absent if state.is_overdue]:
         history, reads, _, _ = lost[0]
         write, value, _, _ = history.acknowledged[0]
-        reason = f"{short(history.key)} = {short(value or '')!r} "
+        reason = f"{shown(history.key)} = {quoted(value)} "
         reason += f"was acknowledged by {write.node} at {write.completed_s:.4f}, "
         reason += f"but {listed([read.node for read in reads])} still read no value at {reads[0].invoked_s:.4f}"
         return violation(check, reason, write, *reads).named(Anomaly.LOST_WRITE)
@@ -273,8 +273,9 @@ def newer_writes_win(evidence: Evidence) -> CheckResult:
         if overwrite is None:
             continue
         old, new = overwrite
-        reason = f"{new.node} acknowledged {new.request.describe()}, sent {overwrite.gap_s:.4f} s after "
-        reason += f"{old.request.describe()}, but the older write won on {listed([read.node for read in reads])}"
+        with compared([old, new]):
+            reason = f"{new.node} acknowledged {new.request.describe()}, sent {overwrite.gap_s:.4f} s after "
+            reason += f"{old.request.describe()}, but the older write won on {listed([read.node for read in reads])}"
         if overwrite.gap_s <= order.tie_s:
             tie = f"their timestamps may be equal; use finer timestamps, or write more than {TIE_S:g} s apart"
             doubts.append(f"{reason}; {tie}")

@@ -23,7 +23,8 @@ from bench.checkers.linearizability.calls import violation
 from bench.core.checker import Checker, Final, Reads, Scope
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
-from bench.core.text.phrases import short
+from bench.core.text.phrases import compared
+from bench.core.values import compared_with, quoted
 from bench.core.verdict import Anomaly, Check, CheckResult, Verdict, passed
 from bench.core.workload import OpGenerator, WasWritten, Workload
 from faults.phrases import counted, listed
@@ -128,7 +129,7 @@ class ObservedEntry(NamedTuple):
         if self.value is None:
             return f"a read through {self.op.node} went past position {self.position} without an entry there"
         verb = "read" if self.is_read else "acknowledged"
-        return f"{self.op.node} {verb} {short(self.value)!r} at position {self.position}"
+        return f"{self.op.node} {verb} {quoted(self.value)} at position {self.position}"
 
 
 def _claims_of(op: Operation) -> list[ObservedEntry]:
@@ -261,7 +262,8 @@ class _Log:
             if sender in latest:
                 earlier_append, earlier_claim = latest[sender]
                 if earlier_append.completed_s < append.invoked_s and claim.position < earlier_claim.position:
-                    reason = f"{earlier_claim}, but {claim}, which client {append.client} sent later"
+                    with compared([earlier_append, append]):
+                        reason = f"{earlier_claim}, but {claim}, which client {append.client} sent later"
                     yield _anomaly("reordered", reason, earlier_append, append)
             latest[sender] = append, claim
 
@@ -273,19 +275,22 @@ class _Log:
     ) -> CheckResult:
         """Return the violation for two log entries that contradict each other. `claims` has the related reports."""
         cited = []
-        reason = str(first)
+        with compared_with(claim.value for claim in (*claims, first, second)):
+            reason = str(first)
+            contradiction = str(second)
+            details = _details([*claims, second])
         acknowledgement = self._acknowledgement(first)
         if first.is_read and acknowledgement is not None:
             cited.append(acknowledgement)
             reason += f", an entry that {acknowledgement.node} acknowledged"
         conjunction = "and" if rule == "duplicated" else "but"
-        reason += f", {conjunction} {second}"
+        reason += f", {conjunction} {contradiction}"
         cited.append(first.op)
         if (confirmation := _last_confirmation(first, second, claims)) is not None:
             cited.append(confirmation)
         cited.append(second.op)
         cited.sort(key=lambda op: op.completed_s)
-        return replace(_anomaly(rule, reason, *cited), details=_details([*claims, second]))
+        return replace(_anomaly(rule, reason, *cited), details=details)
 
 
 def _last_confirmation(
@@ -421,7 +426,7 @@ def _loss(lost: Sequence[Operation], marker: Operation, read: Operation) -> Chec
     """
     append = min(lost, key=lambda op: op.completed_s)
     where = "" if position_of(append) is None else f" at position {append.value}"
-    reason = f"{short(value_of(append))!r} was acknowledged by {append.node}{where}, but {read.node} "
+    reason = f"{quoted(value_of(append))} was acknowledged by {append.node}{where}, but {read.node} "
     reason += f"read the whole log, up to a later entry, without it; it lacks {counted(len(lost), 'entry', 'entries')}"
     return replace(violation(SURVIVAL_CHECK, reason, append, marker, read).named(Anomaly.LOST_WRITE), rule="lost")
 

@@ -20,7 +20,8 @@ from bench.core.analysis.periods import after_awake
 from bench.core.checker import Checker, Final, Reads, Scope
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
-from bench.core.text.phrases import short, time_span
+from bench.core.text.phrases import time_span
+from bench.core.values import quoted
 from bench.core.verdict import Anomaly, CheckResult, Remedy, Verdict, passed
 from bench.core.workload import OpGenerator, Workload
 from faults.phrases import counted, some_of, times
@@ -268,7 +269,7 @@ def _loss(check: str, messages: _Messages, enqueue: Operation, empty: Sequence[O
     if deliveries := messages.deliveries.get(message):
         cited.append(deliveries[-1])
         last_event = "delivered and not confirmed on"
-    reason = f"{short(message)!r} was {last_event} {cited[-1].node} at {cited[-1].completed_s:.4f}, but the "
+    reason = f"{quoted(message)} was {last_event} {cited[-1].node} at {cited[-1].completed_s:.4f}, but the "
     reason += f"queue was empty from {empty[0].invoked_s:.4f} to {empty[-1].invoked_s:.4f} without it ({summary})"
     if unknown := messages.unknown["dequeue"]:
         reason += f"; only {_may_have_taken(unknown)}"
@@ -283,7 +284,7 @@ def no_message_is_unexpected(evidence: Evidence) -> CheckResult:
         sent = [op for op in messages.enqueues[value] if op.invoked_s <= delivery.completed_s]
         if all(op.outcome is Outcome.FAILED for op in sent):
             why = f"{sent[0].node} had refused to enqueue ({sent[0].reason})" if sent else "no client had enqueued"
-            reason = f"{delivery.node} delivered {short(value)!r} at {delivery.completed_s:.4f}, which {why}"
+            reason = f"{delivery.node} delivered {quoted(value)} at {delivery.completed_s:.4f}, which {why}"
             return violation(check, reason, *sent[:1], delivery).named(Anomaly.UNEXPECTED_MESSAGE)
     count = len(messages.deliveries)
     return passed(check, count, f"{counted(count, 'dequeued message')}, each enqueued before", "nothing was dequeued")
@@ -302,7 +303,7 @@ def no_message_is_duplicated(evidence: Evidence) -> CheckResult:
         message = duplicated[0]
         deliveries = messages.deliveries[message]
         where = some_of([f"by {op.node} at {op.completed_s:.4f}" for op in deliveries])
-        reason = f"{short(message)!r} was delivered {times(len(deliveries))} ({where}), "
+        reason = f"{quoted(message)} was delivered {times(len(deliveries))} ({where}), "
         reason += f"but the system config claims {guarantee}"
         cited = [*messages.enqueues[message][:1], deliveries[0], deliveries[-1]]
         return violation(check, reason, *cited).named(Anomaly.DUPLICATE_DELIVERY)

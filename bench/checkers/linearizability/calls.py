@@ -75,12 +75,13 @@ def check_calls(check: str, calls: Sequence[Call], model: Model) -> CheckResult:
         rule = UNDECIDED if result.verdict is Verdict.UNKNOWN else ""
         return CheckResult(check, result.verdict, result.reason, rule=rule)
     wrong = found.call.source
-    request = wrong.request.describe()
-    response = phrases.outcome(wrong.response, with_result=True)
+    shown = [call for _, section, _ in found.sections() for call in section]
+    with phrases.compared(call.source for call in shown):
+        request = wrong.request.describe()
+        response = phrases.outcome(wrong.response, with_result=True)
     reason = f"not linearizable: no order of the calls lets {wrong.node} respond to {request} with: {response}"
     involved = (*found.order[-1:], *found.overlapping, found.call)
     check_result = violation(check, reason, *(call.source for call in involved))
-    shown = [call for _, section, _ in found.sections() for call in section]
     shown.reverse()  # The call with the wrong response is cited last.
     cited = tuple(OperationRef(call.source.client, call.invoked_s, found.note_on(call)) for call in shown)
     details = found.lines(partial(describe_call, cited=[call.source for call in shown]))

@@ -10,13 +10,14 @@ applies this to a run.
 import math
 import operator
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import Any
 
 from bench.checkers.linearizability.data_types import prepare
-from bench.checkers.linearizability.models import Call, Model, format_value
+from bench.checkers.linearizability.models import Call, Model, compared_calls, format_value
 from bench.checkers.linearizability.order_search import DeadEnd, ModelFailedError, ObjectHistory, OrderSearch
-from bench.core.text import phrases
+from bench.core.values import shown
 from bench.core.verdict import Verdict
 from faults.phrases import counted
 
@@ -88,24 +89,33 @@ class Counterexample:
     def summary(self) -> str:
         call = self.call
         name = call.key or self.part
-        of_part = f" of {phrases.short(name)}" if name else ""
+        of_part = f" of {shown(name)}" if name else ""
         subject = f"{call.function}{of_part} by client {call.client}"
         return f"{subject}, completed at {call.completed_s:.4f}, cannot be linearized"
 
-    def lines(self, describe: Callable[[Call], str] = str) -> Iterator[str]:
-        """Yield the counterexample as text. `describe` turns a call into one line."""
-        of_part = f" of {phrases.short(self.part)}" if self.part else ""
+    def lines(self, describe: Callable[[Call], str] = str) -> list[str]:
+        """Return the counterexample as text. `describe` turns a call into one line."""
+        with self._compared():
+            return list(self._lines(describe))
+
+    def _compared(self) -> AbstractContextManager[None]:
+        calls = (call for _, listed, _ in self.sections() for call in listed)
+        legal = (response for _, responses in self.legal_responses for response in responses)
+        return compared_calls(calls, self.state, *legal)
+
+    def _lines(self, describe: Callable[[Call], str]) -> Iterator[str]:
+        of_part = f" of {shown(self.part)}" if self.part else ""
         if self.completed == 1:
             yield f"the first completed call{of_part} cannot be linearized"
         else:
             calls = f"the first {self.completed} completed calls{of_part}"
             yield f"{calls} have no legal order; without the last one they do"
-        for heading, shown, total in self.sections():
-            if not shown:
+        for heading, calls, total in self.sections():
+            if not calls:
                 continue
-            omitted = total - len(shown)
+            omitted = total - len(calls)
             yield f"{heading} ({omitted} more)" if omitted else heading
-            for call in shown:
+            for call in calls:
                 yield f"  {describe(call)}"
                 if note := self.note_on(call):
                     yield f"{NOTE_INDENT}{note}"
@@ -121,7 +131,8 @@ class Counterexample:
         """Return a note with the values that a read could legally have returned, or "" for any other call."""
         for read, responses in self.legal_responses:
             if read is call:
-                values = ", ".join(map(format_value, responses))
+                with self._compared():
+                    values = ", ".join(map(format_value, responses))
                 return f"it could have returned {values or 'nothing'}"
         return ""
 

@@ -26,12 +26,13 @@ splits the calls by object, which makes the check much faster.
 import enum
 import math
 from collections import defaultdict
-from collections.abc import Callable, Hashable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
 from bench.checkers.edn import Symbol, text
-from bench.core.text.phrases import without_middle
+from bench.core.values import compared_with, formatted, shown
 
 
 class _Illegal:
@@ -69,7 +70,7 @@ class Call(NamedTuple):
     """The record that the call was converted from."""
 
     def __str__(self) -> str:
-        request = self.function if self.key is None else f"{self.function} {self.key}"
+        request = self.function if self.key is None else f"{self.function} {shown(self.key)}"
         if self.value is not None or self.function in ("write", "put"):
             separator = " " if self.key is None else " = "
             request += separator + format_value(self.value)
@@ -86,11 +87,20 @@ class Call(NamedTuple):
 
 
 def format_value(value: Any) -> str:
+    return formatted(value, _as_edn, MAX_VALUE_CHARS)
+
+
+def _as_edn(value: Any) -> str:
     try:
-        shown = text(value)
-        return without_middle(shown, MAX_VALUE_CHARS)
+        return text(value)
     except Exception as error:  # noqa: BLE001  A user's state can raise anything.
         return f"unprintable: {type(error).__name__}"
+
+
+def compared_calls(calls: Iterable[Call], *states: Any) -> AbstractContextManager[None]:
+    """Return a block in which the keys and values of these calls and states show how they differ from each other."""
+    parts = (part for call in calls for part in (call.key, call.value, call.response))
+    return compared_with([*parts, *states], _as_edn)
 
 
 CallsByObject = Mapping[str, Sequence[Call]]

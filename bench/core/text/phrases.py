@@ -1,36 +1,27 @@
 """Short descriptions of requests, operations and the state of nodes, for display."""
 
-import itertools
 import math
-import operator
 import re
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Iterator, Sequence
-from contextvars import ContextVar
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager
 from typing import NamedTuple
 
 import msgspec
 
 from bench.core.analysis.periods import describe_state
 from bench.core.operations import Access, Operation, Outcome, Response
+from bench.core.values import compared_with, shown
 from faults.links import Link
 from faults.phrases import listed
 
 SLOW_S = 0.05
 """Operations that take at least this long are shown with their latency."""
-MAX_VALUE_CHARS = 40
-"""Longer keys and values are cut, so that an operation fits on a line."""
-PART_CHARS = 10
-"""The length of each part of a cut value: its beginning, its end, and the place at which it differs from another."""
-MAX_DIFFERENCES = 3
 MAX_KEYS_SHOWN = 4
 MAX_WRONG_KEYS = 2
 """A fractured read has two keys that contradict each other. Other anomalies have one."""
 NOT_IN_XML = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
 """Characters that XML 1.0 does not allow (production 2)."""
-
-_cited_texts = ContextVar[Collection[str]]("cited_texts", default=())
-"""The `others` of each `short` within `cited_operation`, which cannot pass them through a request's `describe`."""
 
 
 def operation(op: Operation) -> str:
@@ -51,11 +42,13 @@ def cited_operation(op: Operation, cited: Iterable[Operation], objects: Sequence
 
     A request for many keys begins with the wrong `objects`. A cut value shows where it differs from the others.
     """
-    token = _cited_texts.set({value for other in (op, *cited) for value in _texts_of(other)})
-    try:
+    with compared([op, *cited]):
         return operation(focused(op, objects))
-    finally:
-        _cited_texts.reset(token)
+
+
+def compared(operations: Iterable[Operation]) -> AbstractContextManager[None]:
+    """Return a block in which the keys and values of these operations show how they differ from each other."""
+    return compared_with(value for op in operations for value in (op.request, op.response.result))
 
 
 def focused(op: Operation, objects: Sequence[str]) -> Operation:
@@ -68,19 +61,6 @@ def focused(op: Operation, objects: Sequence[str]) -> Operation:
         rest = response.result if len(op.request.objects) <= MAX_KEYS_SHOWN else {}
         response = response._replace(result={name: response.result.get(name) for name in wanted} | rest)
     return msgspec.structs.replace(op, request=op.request.starting_with(wanted), response=response)
-
-
-def _texts_of(op: Operation) -> Iterator[str]:
-    """Yield the keys and values of the operation's request and result."""
-    pending = [msgspec.to_builtins(op.request.arguments, enc_hook=repr), op.response.result]
-    while pending:
-        match pending.pop():
-            case str(text):
-                yield text
-            case dict(items):
-                pending += items.values()
-            case list(items) | tuple(items):
-                pending += items
 
 
 def outcome(response: Response, *, with_result: bool = False) -> str:
@@ -111,37 +91,13 @@ def outcome_counts(operations: Sequence[Operation]) -> str:
 
 def _result_text(result: object) -> str:
     if isinstance(result, dict):
-        pairs = (_pair(str(name), value) for name, value in result.items())
+        pairs = (_pair(name, value) for name, value in result.items())
         return ", ".join(pairs) if len(result) <= MAX_KEYS_SHOWN else f"{len(result)} values"
-    return "" if result is None else short(str(result))
+    return "" if result is None else shown(result)
 
 
-def _pair(name: str, value: object) -> str:
-    return f"{short(name)} has no value" if value is None else f"{short(name)} = {short(str(value))}"
-
-
-def short(value: str, others: Collection[str] = ()) -> str:
-    """Return a key or value, or only its ends and its length if it is long.
-
-    If some of `others` would then look the same, also show the places at which they begin to differ.
-    """
-    if len(value) <= MAX_VALUE_CHARS:
-        return value
-    first = value[:PART_CHARS]
-    last = value[-PART_CHARS:]
-    similar = (other for other in others or _cited_texts.get() if len(other) == len(value) and other != value)
-    alike = (other for other in similar if other.startswith(first) and other.endswith(last))
-    starts: list[int] = []
-    for position in sorted({common_length(value, other) for other in alike}):
-        if not starts or position >= starts[-1] + PART_CHARS:
-            starts.append(position - PART_CHARS // 2)
-    middle = (value[start : start + PART_CHARS] for start in starts[-MAX_DIFFERENCES:])
-    return f"{'...'.join([first, *middle, last])} ({len(value)} characters)"
-
-
-def common_length(first: str, second: str) -> int:
-    """Return the number of characters with which both texts begin."""
-    return sum(itertools.takewhile(bool, map(operator.eq, first, second)))
+def _pair(name: object, value: object) -> str:
+    return f"{shown(name)} has no value" if value is None else f"{shown(name)} = {shown(value)}"
 
 
 def without_middle(text: str, limit: int) -> str:

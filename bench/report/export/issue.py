@@ -2,6 +2,8 @@
 
 import ast
 import contextlib
+import itertools
+import math
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -9,12 +11,13 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from msgspec import to_builtins
 
 from bench import __version__
-from bench.core.evidence import LogLine
+from bench.core.evidence import Evidence, LogLine
 from bench.core.secrets import REDACTED
-from bench.core.text.events import of_operators, of_timeline
-from bench.core.timeline import Exit, Logged, RoundEnded, Triggered
+from bench.core.text.events import Event, of_operators, of_probes, of_timeline
+from bench.core.timeline import Exit, Logged, Probed, RoundEnded, Triggered
 from bench.core.verdict import Verdict, by_precedence, first_violation
 from bench.report import page, terminal
+from bench.report.export import markdown
 from bench.report.log_excerpts import error_excerpt
 from bench.report.run_view import RunView
 from bench.runs.checking import OUTCOME
@@ -41,13 +44,17 @@ def issue(
     result = first_violation(results) or next(iter(failures), None)
     by_reason = {other.reason: other for other in failures if result and other.reason != result.reason}
     used = fields_in(to_builtins(config))
-    events = [*of_timeline(view.evidence.timeline), *of_operators(view.evidence.history)]
+    until_s = (result and result.at_s) or view.evidence.end_s
+    others = [other for other in by_reason.values() if other.verdict is not Verdict.UNKNOWN]
     excerpts = error_excerpt(view.evidence, result) if result else {}
     excerpts |= {heading: list(map(_format, lines)) for heading, lines in quoted.items()}
     shown = [line.message for lines in quoted.values() for line in lines]
     excerpts["further output of nodes, in the timeline"] = list(_recorded_output(view, shown))
     return page.template("export/issue.md").render(
         **more,
+        inline=markdown.inline,
+        code=markdown.code,
+        fenced=markdown.fenced,
         title=manifest.system_title,
         outcome=terminal.outcome(view.run),
         bench=__version__ if manifest.machine.code == code_digest() else "",
@@ -55,7 +62,7 @@ def issue(
         case=view.case,
         steps=terminal.faults(view.case).splitlines()[1:] if view.case and view.has_steps else [],
         result=result,
-        others=[other for other in by_reason.values() if other.verdict is not Verdict.UNKNOWN],
+        others=["\n  ".join((f"{other.verdict} {other.reason}", *other.details, *other.notes)) for other in others],
         check=page.describe_check(result.check) if result else "",
         is_outcome=result is not None and result.check == OUTCOME,
         test_command="" if manifest.command is None else terminal.repeat_command(view.run),
@@ -63,11 +70,22 @@ def issue(
         options=manifest.system.options.items(),
         settings={name: value for name, value in settings_fields(manifest.plan.settings).items() if name in used},
         summaries=_summaries(round_source),
-        until_s=(result and result.at_s) or view.evidence.end_s,
+        until_s=until_s,
         rounds=list(view.evidence.records(RoundEnded)),
-        events=sorted(events, key=lambda event: event.at_s),
+        events=_events(view.evidence, until_s),
         log=terminal.sections(excerpts),
     )
+
+
+def _events(evidence: Evidence, until_s: float) -> list[Event]:
+    """Return the events for the steps, in time order. The probes of each round are one event."""
+    records = (record for record in evidence.timeline if not isinstance(record, Probed))
+    events = [event for event in of_timeline(records) if event.who != ("bench",)]
+    events += of_operators(evidence.history)
+    ends_s = [ended.at_s for ended in evidence.records(RoundEnded) if ended.at_s < until_s]
+    for since_s, end_s in itertools.pairwise([-math.inf, *ends_s, until_s]):
+        events += of_probes(evidence, math.nextafter(since_s, math.inf), end_s)
+    return sorted(events, key=lambda event: event.at_s)
 
 
 def _format(line: LogLine) -> str:

@@ -10,7 +10,7 @@ from typing import Any, Generic, Literal, TypeVar
 import msgspec
 
 from bench.checkers.edn import Map, Symbol, from_json, parse_edn, text
-from bench.core.text.phrases import common_length
+from bench.core.values import common_length
 from faults.errors import UserError, error_at_line
 
 REFUSED_KEY = "raft-bench/refused"

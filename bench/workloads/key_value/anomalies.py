@@ -20,8 +20,8 @@ from bench.core.analysis.other_clients import unrecorded_writes
 from bench.core.analysis.periods import cluster_fault_periods
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
-from bench.core.text.phrases import short
 from bench.core.timeline import RoundEnded, Status, Stopped
+from bench.core.values import quoted, shown
 from bench.core.verdict import Anomaly, CheckResult
 from bench.workloads.key_value.freshness import Replicas
 from bench.workloads.key_value.histories import Effect, KeyHistory, key_histories
@@ -145,7 +145,7 @@ class _WrongRead:
         previous = self._earlier[-1]
         if previous.value == self._read.value:
             return None
-        clause = f", after {previous.node} had returned {shown_value(previous.value, self._read.value)}"
+        clause = f", after {previous.node} had returned {quoted(previous.value, self._read.value)}"
         return self._result(Anomaly.NON_MONOTONIC_READ, clause, previous)
 
     def as_changed_index(self) -> CheckResult | None:
@@ -165,7 +165,7 @@ class _WrongRead:
     def _result(self, anomaly: Anomaly, clause: str, *earlier: Operation) -> CheckResult:
         read = self._read
         others = [op.value for op in earlier if op.ok] or [value for _, value in self._history.writes]
-        returned = f"{read.node} returned {shown_value(read.value, *others)} for {short(self._history.key)}"
+        returned = f"{read.node} returned {quoted(read.value, *others)} for {shown(self._history.key)}"
         returned += f" at {read.completed_s:.4f}"
         return violation(self._check, returned + clause, *earlier, read).named(anomaly)
 
@@ -270,7 +270,7 @@ class _MissedWrite:
         else:
             acknowledged = "a newer one"
         gap = _duration(self._read.invoked_s - write.completed_s)
-        reason = f"{self._read.node} returned {returned} of {short(self._history.key)}, "
+        reason = f"{self._read.node} returned {returned} of {shown(self._history.key)}, "
         reason += f"{gap} after {write.node} had acknowledged {acknowledged}"
         anomaly = Anomaly.STALE_READ
         possible = (effect.write for effects in self._history.effects.values() for effect in effects)
@@ -317,11 +317,11 @@ class _MissedWrite:
     def _contradiction(self, other_readers: Iterable[str]) -> str:
         """Return a sentence such as "k = 'b' was acknowledged by n1 at 1.0000, but n2 and n3 read 'a'"."""
         write, value, _, _ = self._missed
-        key = short(self._history.key)
-        change = f"the deletion of {key}" if value is None else f"{key} = {shown_value(value, self._read.value)}"
+        key = shown(self._history.key)
+        change = f"the deletion of {key}" if value is None else f"{key} = {quoted(value, self._read.value)}"
         acknowledged = f"{change} was acknowledged by {write.node} at {write.completed_s:.4f}"
         readers = sorted({self._read.node, *other_readers})
-        return f"{acknowledged}, but {listed(readers)} read {shown_value(self._read.value, value)}"
+        return f"{acknowledged}, but {listed(readers)} read {quoted(self._read.value, value)}"
 
 
 def _reads_since(since_s: float, history: KeyHistory, wrong: Operation, replicas: Replicas) -> list[Operation]:
@@ -362,8 +362,3 @@ def _may_have_lost(write: Operation, until_s: float, evidence: Evidence) -> bool
 def _duration(seconds: float) -> str:
     seconds = round(seconds, 4)
     return f"{seconds:.1f} s" if seconds > 0.9 else f"{1000 * seconds:.3g} ms"
-
-
-def shown_value(value: object, *others: object) -> str:
-    """Return a value for a sentence. A long one shows where it differs from the `others`."""
-    return "no value" if value is None else repr(short(str(value), list(map(str, others))))

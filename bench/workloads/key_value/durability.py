@@ -24,10 +24,11 @@ from bench.core.analysis.other_clients import unrecorded_writes
 from bench.core.analysis.periods import fault_periods
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request
-from bench.core.text.phrases import short
+from bench.core.text.phrases import compared
 from bench.core.timeline import Converged, FaultBegan, RecoveryBegan, RecoveryFinished, RoundEnded, UserCommand
+from bench.core.values import quoted, shown
 from bench.core.verdict import Anomaly, CheckResult, Verdict, by_precedence
-from bench.workloads.key_value.anomalies import classify_wrong_read, is_cut_short, shown_value
+from bench.workloads.key_value.anomalies import classify_wrong_read, is_cut_short
 from bench.workloads.key_value.freshness import Replicas
 from bench.workloads.key_value.histories import Effect, KeyHistory, key_histories
 from bench.workloads.key_value.requests import Cas, Delete, Freshness, Get, GetAll, WriteRequest
@@ -99,9 +100,9 @@ def diverged_copies(evidence: Evidence) -> Iterator[CheckResult]:
 def _diverged_copy(history: KeyHistory, own: Operation, of_cluster: Operation, evidence: Evidence) -> CheckResult:
     def state(read: Operation) -> str:
         version = f" in version {read.modify_index}" if own.value == of_cluster.value else ""
-        return shown_value(read.value, own.value, of_cluster.value) + version
+        return quoted(read.value, own.value, of_cluster.value) + version
 
-    reason = f"{own.node} has caught up, but its own copy of {short(history.key)} has {state(own)}, "
+    reason = f"{own.node} has caught up, but its own copy of {shown(history.key)} has {state(own)}, "
     reason += f"and the cluster has {state(of_cluster)}"
     last_writes = {value: write for write, value in history.writes}
     last_writes |= {value: effects[-1].write for value, effects in history.effects.items()}
@@ -204,16 +205,17 @@ def wrong_reads(check: str, evidence: Evidence) -> list[CheckResult]:
 
 def _as_wrong_copy(result: CheckResult, missed: Effect, read: Operation, evidence: Evidence) -> CheckResult:
     """Return the violation of a local read with advice, and with the later write that its node had shown, if any."""
-    shown = evidence.derive(Replicas).shown_write(read)
-    if shown and result.anomaly in (Anomaly.STALE_READ, Anomaly.DIVERGED_REPLICAS):
+    later = evidence.derive(Replicas).shown_write(read)
+    if later and result.anomaly in (Anomaly.STALE_READ, Anomaly.DIVERGED_REPLICAS):
         (key,) = read.request.objects
-        (later_key,) = shown.read.request.objects
-        reason = f"{read.node} has skipped a write: its own copy of {short(key)} "
-        reason += f"had {shown_value(read.value, missed.value)} instead of {shown_value(missed.value, read.value)}, "
-        reason += (
-            f"{read.invoked_s - shown.read.completed_s:.0f} s after it had shown a later write of {short(later_key)}"
-        )
-        result = violation(result.check, reason, missed.write, shown.write, shown.read, read)
+        (later_key,) = later.read.request.objects
+        cited = (missed.write, later.write, later.read, read)
+        gap_s = read.invoked_s - later.read.completed_s
+        with compared(cited):
+            reason = f"{read.node} has skipped a write: its own copy of {shown(key)} "
+            reason += f"had {quoted(read.value)} instead of {quoted(missed.value)}, "
+            reason += f"{gap_s:.0f} s after it had shown a later write of {shown(later_key)}"
+        result = violation(result.check, reason, *cited)
         result = result.named(Anomaly.DIVERGED_REPLICAS)
     return with_advice_on_copy(result, read.node, evidence)
 

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 from bench.checkers.edn import Symbol, text
 from bench.checkers.linearizability import models
 from bench.checkers.linearizability.models import ILLEGAL, Call, DataType, Model, StepFunction
-from bench.core.text.phrases import short
+from bench.core.values import formatted, shown
 from bench.workloads.key_value.requests import Item
 
 READS_OF_KEYS = (*models.READS, "get_all")
@@ -60,10 +60,10 @@ class StoreState(NamedTuple):
     """
 
     def __repr__(self) -> str:
-        rows = sorted((key, short(text(value)), str(write)) for write in self.writes for key, value in write.kept)
+        rows = sorted((key, formatted(value, text), str(write)) for write in self.writes for key, value in write.kept)
         entries = []
         for key, value, index in rows:
-            entry = f"{value} {index}" if key == "" else f"{key} = {value} {index}"
+            entry = f"{value} {index}" if key == "" else f"{shown(key)} = {value} {index}"
             entries.append(entry.rstrip())
         return ", ".join(entries) or "empty"
 

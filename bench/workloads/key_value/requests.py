@@ -8,7 +8,8 @@ from typing import Any, ClassVar, Self
 import msgspec
 
 from bench.core.operations import Access, Operation, Outcome, Request, Response
-from bench.core.text.phrases import MAX_KEYS_SHOWN, short
+from bench.core.text.phrases import MAX_KEYS_SHOWN
+from bench.core.values import shown
 from faults.arguments import convert_fields
 from faults.errors import UserError
 from faults.phrases import some_of
@@ -48,7 +49,7 @@ class Item(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     def describe(self) -> str:
         condition = "" if self.expected_index is None else f" if its index is {self.expected_index}"
-        change = short(self.key) if self.value is None else f"put {short(self.key)} = {short(self.value)}"
+        change = shown(self.key) if self.value is None else f"put {shown(self.key)} = {shown(self.value)}"
         return f"{change}{condition}"
 
 
@@ -191,9 +192,9 @@ class Get(_OnKeys, frozen=True, gc=False):
 
     def describe(self) -> str:
         if self.freshness is Freshness.STALE:
-            return f"get {short(self.key)}"
+            return f"get {shown(self.key)}"
         level = "strong" if self.freshness is Freshness.LEASE else self.freshness  # Most systems have no leases.
-        return f"{level} get {short(self.key)}"
+        return f"{level} get {shown(self.key)}"
 
     def client_arguments(self) -> Iterable[Any]:
         return self.key, self.access is Access.LINEARIZABLE_READ
@@ -219,7 +220,7 @@ class GetAll(_OnKeys, frozen=True, gc=False):
         return msgspec.structs.replace(self, keys=tuple(dict.fromkeys([*objects, *self.keys])))
 
     def describe(self) -> str:
-        return f"get {some_of(list(map(short, self.keys)), MAX_KEYS_SHOWN)}"
+        return f"get {some_of(list(map(shown, self.keys)), MAX_KEYS_SHOWN)}"
 
     def response_to(self, result: Any, functions: Collection[str]) -> Response:
         pairs = (_require(result, dict) or {}).items()

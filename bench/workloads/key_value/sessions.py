@@ -19,7 +19,8 @@ from typing import NamedTuple
 from bench.checkers.linearizability.calls import violation
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
-from bench.core.text.phrases import focused, short
+from bench.core.text.phrases import focused
+from bench.core.values import quoted, shown
 from bench.core.verdict import Anomaly, CheckResult, Verdict, passed
 from bench.workloads.key_value.anomalies import classify_wrong_read
 from bench.workloads.key_value.durability import diverged_copies
@@ -87,7 +88,7 @@ def stale_reads_were_written(evidence: Evidence) -> CheckResult:
         winner = winners.setdefault((cas.key, cas.expected_index), write)
         may_recur = not cas.expected_index and None in history.effects  # A deletion restores the index 0.
         if winner.request != cas and not may_recur:
-            reason = f"{read.node} returned {short(cas.key)} from a compare-and-set that lost to another"
+            reason = f"{read.node} returned {shown(cas.key)} from a compare-and-set that lost to another"
             result = violation(check, reason, write, winner, read).named(Anomaly.DIRTY_READ)
             return replace(result, is_secondary=True)
     return passed(check, len(reads), f"{counted(len(reads), 'local read')}, all of written values", "no local read")
@@ -97,7 +98,7 @@ def _unwritten_value(check: str, key: str, read: Operation, later_writes: Sequen
     why = "no client wrote"
     if later_writes:
         why = f"was not written until {min(write.invoked_s for write in later_writes):.4f}"
-    reason = f"{read.node} read {short(key)} = {short(read.value)!r} at {read.completed_s:.4f}, which {why}"
+    reason = f"{read.node} read {shown(key)} = {quoted(read.value)} at {read.completed_s:.4f}, which {why}"
     return violation(check, reason, read).named(Anomaly.UNWRITTEN_VALUE)
 
 
@@ -138,15 +139,15 @@ def batch_reads_are_atomic(evidence: Evidence) -> CheckResult:
     reads = [read for read in _bounded_reads(evidence, GetAll) if not is_excluded(read.operation)]
     for read in reads:
         if read.first > read.last:
-            newer = read.newest_key
-            older = read.oldest_key
-            reason = f"{read.operation.node} returned a value of {short(newer)!r} written {_at(read.first, evidence)}, "
-            reason += f"together with a value of {short(older)!r} that was last current {_at(read.last, evidence)}"
-            result = violation(check, reason, focused(read.operation, (older, newer)))
+            keys = (read.oldest_key, read.newest_key)
+            older, newer = (quoted(key, *keys) for key in keys)
+            reason = f"{read.operation.node} returned a value of {newer} written {_at(read.first, evidence)}, "
+            reason += f"together with a value of {older} that was last current {_at(read.last, evidence)}"
+            result = violation(check, reason, focused(read.operation, keys))
             if any(copy.nodes[0] == read.operation.node for copy in diverged_copies(evidence)):
                 # `acknowledged_writes_survive` reports that cause, with both values.
                 return replace(result.named(Anomaly.FRACTURED_READ), is_secondary=True)
-            return _as_skipped_write(result, read, older, evidence) or result.named(Anomaly.FRACTURED_READ)
+            return _as_skipped_write(result, read, read.oldest_key, evidence) or result.named(Anomaly.FRACTURED_READ)
     count = sum(read.first > 0 and len(read.spans) > 1 for read in reads)
     return passed(check, count, f"{counted(count, 'read')} of several keys, all atomic", f"no batch read {WITH_BOUND}")
 

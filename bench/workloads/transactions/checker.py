@@ -19,13 +19,15 @@ otherwise no edge leaves it.
 import bisect
 import itertools
 import math
+import re
 from collections import Counter, defaultdict
-from collections.abc import Hashable, Iterable, Iterator, Sequence
+from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
 import msgspec
 
 from bench.core.operations import Outcome
+from bench.core.values import common_length, visible
 from bench.core.verdict import Edge, Verdict
 from bench.workloads.transactions.cycles import AFTER_RW, JUNCTION, MAIN, WIDTH, Edges, on_cycles, smallest_cycle
 from faults.errors import UserError, require_known
@@ -40,7 +42,8 @@ LEVELS = {
 } | {"strict-serializable": (SERIALIZABLE, "realtime")}
 """Elle's names, each with its base level and the kind of edge that it adds."""
 MAX_ELEMENTS_SHOWN = 6
-"""A longer list is shortened to its last elements, which are the latest appends."""
+"""A longer list is shortened to the latest appends, and to the elements that an anomaly is about."""
+WORD = re.compile(r"[A-Za-z_][\w:/.-]*", re.ASCII)
 Atom = int | str
 Version = tuple[Atom, ...]
 """The elements of a key's list at some moment."""
@@ -53,7 +56,7 @@ class MicroAppend(msgspec.Struct, frozen=True, array_like=True, tag="append", fo
     element: Atom
 
     def __str__(self) -> str:
-        return f"append {self.element} to {self.key}"
+        return f"append {_atom(self.element)} to {_atom(self.key)}"
 
 
 class MicroRead(msgspec.Struct, frozen=True, array_like=True, tag="r", forbid_unknown_fields=True, gc=False):
@@ -62,9 +65,12 @@ class MicroRead(msgspec.Struct, frozen=True, array_like=True, tag="r", forbid_un
     """None before the transaction has committed, or for a key without a list."""
 
     def __str__(self) -> str:
-        if self.elements is None:
-            return f"read {self.key}"
-        return f"read {self.key} = {_listed(self.elements)}"
+        return self.describe()
+
+    def describe(self, notable: Collection[Atom] = ()) -> str:
+        """Return the read as a phrase. A long list keeps its `notable` elements."""
+        request = f"read {_atom(self.key)}"
+        return request if self.elements is None else f"{request} = {_listed(self.elements, notable)}"
 
 
 MicroOperations = tuple[MicroAppend | MicroRead, ...]
@@ -89,13 +95,19 @@ class TransactionAnomaly(NamedTuple):
     transactions: dict[str, Transaction]
     """The transactions involved, by their names in the text: T1 is the first that was invoked."""
     cycle: tuple[Edge, ...] = ()
+    notable: tuple[Atom, ...] = ()
+    """The elements that the summary names."""
 
     def lines(self) -> Iterator[str]:
         yield f"{self.name}: {self.summary}"
+        all_steps = [step for transaction in self.transactions.values() for step in transaction.steps]
+        lists = {step.elements for step in all_steps if isinstance(step, MicroRead) and step.elements}
+        notable = {*self.notable, *_first_differences(lists)}
         for name, transaction in self.transactions.items():
             source = transaction.source
             where = f"line {source}" if isinstance(source, int) else f"{source.node} at {transaction.invoked:.4f}"
-            yield f"  {name} ({where}, {transaction.outcome}): {', '.join(map(str, transaction.steps))}"
+            steps = (step.describe(notable) if isinstance(step, MicroRead) else str(step) for step in transaction.steps)
+            yield f"  {name} ({where}, {transaction.outcome}): {', '.join(steps)}"
         for edge in self.cycle:
             yield f"  {edge.source} -{edge.kind}-> {edge.target}: {edge.sentence}"
 
@@ -169,10 +181,15 @@ class _Analysis:
         forbidden = [anomaly for anomaly in self.found.values() if anomaly.level <= self.level]
         return tuple(sorted(forbidden, key=precedence))
 
-    def _report(self, level: int, name: str, summary: str, *involved: int, cycle: tuple[Edge, ...] = ()) -> None:
-        if name not in self.found or level < self.found[name].level:
+    def _is_news(self, level: int, name: str) -> bool:
+        return name not in self.found or level < self.found[name].level
+
+    def _report(
+        self, level: int, name: str, summary: str, *involved: int, cycle: tuple[Edge, ...] = (), notable: Version = ()
+    ) -> None:
+        if self._is_news(level, name):
             transactions = {_name(t): self.history[t] for t in involved}
-            self.found[name] = TransactionAnomaly(level, name, summary, transactions, cycle)
+            self.found[name] = TransactionAnomaly(level, name, summary, transactions, cycle, notable)
 
     # Single transactions
 
@@ -199,8 +216,9 @@ class _Analysis:
             if isinstance(step, MicroAppend):
                 for version in earlier.get(key, ()):
                     if step.element in version:
-                        summary = f"{_name(t)} {MicroRead(key, version)} before its own append of {step.element}"
-                        self._report(COMMITTED, "future read", summary, t)
+                        read = MicroRead(key, version).describe([step.element])
+                        summary = f"{_name(t)} {read} before its own append of {_atom(step.element)}"
+                        self._report(COMMITTED, "future read", summary, t, notable=(step.element,))
                 if key in earlier and key not in updated:
                     self._note_update(t, step, earlier[key][0])
                 appended[key] = (*appended.get(key, ()), step.element)
@@ -210,14 +228,17 @@ class _Analysis:
                 own = appended.pop(key, ())
                 seen = earlier.setdefault(key, [])
                 if seen and version != seen[-1] + own:
-                    self._report_internal(t, MicroRead(key, version), seen[-1] + own)
+                    self._report_internal(t, key, version, seen[-1] + own)
                 elif not seen and version[len(version) - len(own) :] != own:
-                    self._report_internal(t, MicroRead(key, version), ("...", *own))
+                    self._report_internal(t, key, version, own, is_suffix=True)
                 seen.append(version)
                 self.reads[key].append((t, version))
 
-    def _report_internal(self, t: int, read: MicroRead, implied: Version) -> None:
-        self._report(SNAPSHOT, "internal", f"{_name(t)} {read}, but its earlier steps imply {_listed(implied)}", t)
+    def _report_internal(self, t: int, key: Atom, read: Version, implied: Version, *, is_suffix: bool = False) -> None:
+        notable = tuple(_first_differences({read[-len(implied) :] if is_suffix else read, implied}))
+        summary = f"{_name(t)} {MicroRead(key, read).describe(notable)}, but its earlier steps imply "
+        summary += f"{'a list that ends with ' if is_suffix else ''}{_listed(implied, notable)}"
+        self._report(SNAPSHOT, "internal", summary, t, notable=notable)
 
     def _note_update(self, t: int, append: MicroAppend, version: Version) -> None:
         """Record that transaction `t` read `version` and appended to it. Report a lost update if another did so too."""
@@ -242,35 +263,41 @@ class _Analysis:
         """
         reader, order = max(reads, key=lambda read: len(read[1]))
         problems = list(self._order_problems(key, reads, reader, order))
-        for level, name, why, t in problems:
-            self._report(level, name, f"{_name(reader)} {MicroRead(key, order)}, {why}", t, reader)
+        for level, name, why, t, notable in problems:
+            if self._is_news(level, name):
+                summary = f"{_name(reader)} {MicroRead(key, order).describe(notable)}, "
+                summary += why.format(*map(_atom, notable), other=_name(t))
+                self._report(level, name, summary, t, reader, notable=notable)
         if not problems:
             self.orders[key] = order
         return not problems
 
     def _order_problems(
         self, key: Atom, reads: Reads, reader: int, order: Version
-    ) -> Iterator[tuple[int, str, str, int]]:
-        """Yield the level, name, explanation and other transaction of each anomaly in the longest read, `order`."""
+    ) -> Iterator[tuple[int, str, str, int, Version]]:
+        """Yield each anomaly in the longest read, `order`.
+
+        It has a level, a name, a template for the explanation, the `other` transaction, and the template's elements.
+        """
         writers = self.writers[key]
         for t, version in reads:
             if order[: len(version)] != version:
-                at = next(at for at, element in enumerate(version) if element != order[at])
-                yield COMMITTED, "incompatible order", f"with {order[at]} where {_name(t)} read {version[at]}", t
+                at = common_length(version, order)
+                yield COMMITTED, "incompatible order", "with {} where {other} read {}", t, (order[at], version[at])
                 break
         if len(set(order)) < len(order):
             repeated, _ = Counter(order).most_common(1)[0]
-            yield UNCOMMITTED, "duplicate elements", f"with {repeated} more than once", reader
+            yield UNCOMMITTED, "duplicate elements", "with {} more than once", reader, (repeated,)
         for earlier, later in self.intermediate[key].items():
             if later in order and earlier not in order[: order.index(later)]:
-                t = writers[later]
-                yield COMMITTED, "incompatible order", f"but {_name(t)} appended {earlier} before {later}", t
+                why = "but {other} appended {} before {}"
+                yield COMMITTED, "incompatible order", why, writers[later], (earlier, later)
         for element in order:
             writer = writers.get(element)
             if writer is None:
-                yield UNCOMMITTED, "garbage read", f"but no transaction appended {element}", reader
+                yield UNCOMMITTED, "garbage read", "but no transaction appended {}", reader, (element,)
             elif self.history[writer].outcome is Outcome.FAILED:
-                yield COMMITTED, "G1a", f"but {_name(writer)}, which appended {element}, failed", writer
+                yield COMMITTED, "G1a", "but {other}, which appended {}, failed", writer, (element,)
 
     # The graph
 
@@ -404,12 +431,13 @@ class _Analysis:
         for append in appends:
             version = self._version_before(append)
             if version and self.writers[append.key][version[-1]] == a:
-                sentence = f"{second} appended {append.element} to {append.key} after {first}'s append of {version[-1]}"
-                yield Edge(first, second, "ww", sentence)
+                appended = f"{second} appended {_atom(append.element)} to {_atom(append.key)}"
+                yield Edge(first, second, "ww", f"{appended} after {first}'s append of {_atom(version[-1])}")
         if self.level > UNCOMMITTED:
             for read in self._ordered_reads(b):
                 if read.elements and self.writers[read.key][read.elements[-1]] == a:
-                    yield Edge(first, second, "wr", f"{second} {read} and saw {first}'s append of {read.elements[-1]}")
+                    sentence = f"{second} {read} and saw {first}'s append of {_atom(read.elements[-1])}"
+                    yield Edge(first, second, "wr", sentence)
         earlier, later = self.history[a], self.history[b]
         if earlier.outcome is Outcome.OK:  # Before rw, with which the level might allow the cycle.
             if ordering == "realtime" and earlier.completed < later.invoked:
@@ -462,7 +490,7 @@ def _cycle_name(kinds: Sequence[str]) -> str:
 
 
 def _rw_edge(reader: int, read: MicroRead, writer: int, element: Atom) -> Edge:
-    sentence = f"{_name(reader)} {read} and missed {_name(writer)}'s append of {element}"
+    sentence = f"{_name(reader)} {read} and missed {_name(writer)}'s append of {_atom(element)}"
     return Edge(_name(reader), _name(writer), "rw", sentence)
 
 
@@ -470,6 +498,30 @@ def _name(t: int) -> str:
     return f"T{t + 1}"
 
 
-def _listed(elements: Sequence[Atom]) -> str:
-    shown = ("...", *elements[1 - MAX_ELEMENTS_SHOWN :]) if len(elements) > MAX_ELEMENTS_SHOWN else elements
-    return f"[{', '.join(map(str, shown))}]"
+def _atom(atom: Atom) -> str:
+    """Return a key or an element in full. A text that is more than a word has quotes, so "1" differs from 1."""
+    return str(atom) if isinstance(atom, int) or WORD.fullmatch(atom) else visible(ascii(atom))
+
+
+def _first_differences(lists: Collection[Version]) -> Iterator[Atom]:
+    """Yield the elements at which any two of the lists begin to differ."""
+    neighbours = itertools.pairwise(sorted(lists, key=repr))  # Lists with a common beginning are then adjacent.
+    for first, second in neighbours:
+        at = common_length(first, second)
+        yield from (*first[at : at + 1], *second[at : at + 1])
+
+
+def _listed(elements: Sequence[Atom], notable: Collection[Atom] = ()) -> str:
+    """Format a list. A long one has its last elements, the `notable` ones, and counts of those between."""
+    if len(elements) <= MAX_ELEMENTS_SHOWN:
+        return f"[{', '.join(map(_atom, elements))}]"
+    positions = set(range(len(elements) - MAX_ELEMENTS_SHOWN + 1, len(elements)))
+    for wanted in notable:
+        occurrences = (at for at, element in enumerate(elements) if element == wanted)
+        positions.update(itertools.islice(occurrences, MAX_ELEMENTS_SHOWN))
+    parts = []
+    for previous, at in itertools.pairwise([-1, *sorted(positions)]):
+        if at > previous + 1:
+            parts.append(f"({at - previous - 1} more)")
+        parts.append(_atom(elements[at]))
+    return f"[{', '.join(parts)}]"

@@ -18,11 +18,10 @@ from bench.commands.doctor.checkup.results import StepError
 from bench.core.errors import DidNotStartError, WaitTimeoutError
 from bench.core.operations import Access, Invoke, Outcome, Request, Response
 from bench.core.steps import Send, Step
-from bench.core.text.phrases import short
+from bench.core.values import quoted, shown
 from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.systems.config.schema import MIN_VALUE_BYTES
 from bench.systems.config.system import ConfiguredSystem
-from bench.workloads.key_value.anomalies import shown_value
 from bench.workloads.key_value.requests import Cas, Freshness, Get, GetAll, Put
 from faults.phrases import listed
 
@@ -109,7 +108,7 @@ class KeyProbe:
         problem = f"{listed(on)} did not acknowledge a write" if on else "no node acknowledged a write"
         *_, write = self._until_served(Put(self.key, value), problem, advice, nodes=on)
         self._record_write(write.node, value)
-        return f"{write.node} acknowledged {self.key} = {short(value)}"
+        return f"{write.node} acknowledged {self.key} = {shown(value)}"
 
     def try_reads(self) -> str:
         """Read the key, its copies, a missing key and a large value. Return a summary or raise StepError."""
@@ -200,7 +199,7 @@ class KeyProbe:
             if read.response.result == self.value:
                 advice = "that is the value of another key; make both put and get use the key"
             if read.ok and read.response.result is not None:
-                problem = f"{read.node} returned {shown_value(read.response.result)} for a missing key"
+                problem = f"{read.node} returned {quoted(read.response.result)} for a missing key"
                 raise _failure(problem, self._at("get", advice), [read])
 
     def _write_large_value(self) -> None:
@@ -255,7 +254,8 @@ class KeyProbe:
         exchanges = self._repeat(read, self._nodes, is_decided, timeout_s=None)
         if mistakes := wrong(exchanges):
             first = mistakes[0]
-            problem = f"{first.node} returned {shown_value(first.response.result)} instead of {shown_value(value)}"
+            result = first.response.result
+            problem = f"{first.node} returned {quoted(result, value)} instead of {quoted(value, result)}"
             later = self._poll_for([first.node], value)
             if later.response.result == value:
                 raise _failure(f"{problem}, and the right value a moment later", LATE_VALUE, [first, later])

@@ -408,6 +408,28 @@ def test_a_history_file_needs_a_successful_read(outcome: str, verdict: Verdict, 
     assert ("no read succeeded" in result.output) == (outcome != "ok")
 
 
+@pytest.mark.parametrize(
+    ("model", "calls", "peer"),
+    [
+        ("register", "write 3, read nil, read 3", "Knossos"),
+        ("register", "read nil, write 3, read 4", ""),
+        ("counter", "add 3, read 0, read 3", "Maelstrom"),
+        ("counter", "add 3, read 3, read 0", ""),
+        ("set", "add 3, read [], read [3]", "Jepsen"),
+        ("set", "add 3, read [3], read []", ""),
+    ],
+)
+def test_a_violation_names_the_peer_that_would_miss_it(model: str, calls: str, peer: str, tmp_path: Path) -> None:
+    event = "{{:process 0, :type :{}, :f :{}, :value {}}}\n"
+    text = ""
+    for function, value in map(str.split, calls.split(", ")):
+        text += event.format("invoke", function, "nil" if function == "read" else value)
+        text += event.format("ok", function, value)
+    result = bench("check", write_file(tmp_path, text), "--model", model)
+    assert result.exit_code == 1
+    assert [name for name in ("Knossos", "Maelstrom", "Jepsen") if name in result.output] == ([peer] if peer else [])
+
+
 # An unreadable last run
 
 

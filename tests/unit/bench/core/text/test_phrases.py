@@ -10,7 +10,8 @@ import pytest
 from bench.backends.simulated.backend import SimulatedCluster
 from bench.core.errors import NoSuchNodeError, WaitTimeoutError
 from bench.core.operations import Operation, Outcome, Request, Response
-from bench.core.text.phrases import ElectionBlockers, cited_operation, describe_blockers, no_node_has_role, short
+from bench.core.text.phrases import ElectionBlockers, cited_operation, describe_blockers, no_node_has_role
+from bench.core.values import quoted
 from bench.workloads.key_value.requests import Delete, Freshness, Get, GetAll, Put, not_served
 from faults.cuts import between, isolate, split
 from faults.links import Link
@@ -132,7 +133,7 @@ def test_each_long_key_and_value_of_one_operation_shows_its_own_middle() -> None
 
 def test_long_values_that_differ_in_two_places_look_different() -> None:
     values = [padded(first + 30 * "x" + second) for first, second in ("11", "21", "12")]
-    assert len({short(value, values) for value in values}) == len(values)
+    assert len({quoted(value, *values) for value in values}) == len(values)
 
 
 class Payment(Request, frozen=True):

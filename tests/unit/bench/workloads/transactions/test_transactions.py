@@ -328,3 +328,28 @@ def test_a_committed_append_must_be_in_a_final_read(result: Any, verdict: str) -
 def test_a_result_of_the_wrong_shape_is_refused(result: Any) -> None:
     with pytest.raises(ValueError, match="one list of integers for each read"):
         READ.response_to(result, ())
+
+
+def evidence_of_reads(*reads: list[Any]) -> str:
+    """Return the evidence for these reads of a key to which 501 to 520 were appended."""
+    steps = [[["append", "x", element]] for element in range(501, 521)] + [[["r", "x", read]] for read in reads]
+    result = check_history([{"process": 0, "type": "ok", "value": value} for value in steps], SERIALIZABLE)
+    return "\n".join(result.anomalies[0].lines())
+
+
+@pytest.mark.parametrize(
+    ("inserted", "expected"),
+    [(503, "[(2 more), 503, (3 more), 503, (9 more), 516,"), (7, "[(6 more), 7, (9"), ("503", "[(6 more), '503', (9")],
+)
+def test_a_long_list_shows_the_element_of_its_anomaly(inserted: int | str, expected: str) -> None:
+    evidence = evidence_of_reads([*range(501, 507), inserted, *range(507, 521)])
+    assert evidence.count(expected) == 2, evidence
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_long_lists_that_differ_look_different(seed: int) -> None:
+    first, second = list(range(501, 521)), list(range(501, 521))
+    a, b = random.Random(seed).sample(range(20), 2)
+    second[a], second[b] = second[b], second[a]
+    _, one, other = (line.partition(" = ")[2] for line in evidence_of_reads(first, second).splitlines())
+    assert one != other

@@ -1,0 +1,37 @@
+"""A run's texts as literal Markdown (CommonMark, with GitHub's extensions).
+
+A backslash does not stop GitHub from making a mention, a link or an emoji of a word. A code span does.
+"""
+
+import re
+
+MARKUP = re.compile(r"[\\`*<>\[\]&~|$@#]|(?<![^\W_])_|_(?![^\W_])|://|www\.|:[\w+-]+:")
+"""Underscores within a word are no markup."""
+BLOCK_START = re.compile(r"[-+=]+|\d+[.)]")
+
+
+def inline(text: object) -> str:
+    """Return the text for one line of a paragraph, a list or a heading. Words that could be markup become code."""
+    words = str(text).split()
+    return " ".join(
+        code(word) if MARKUP.search(word) or (position == 0 and BLOCK_START.fullmatch(word)) else word
+        for position, word in enumerate(words)
+    )
+
+
+def code(text: object) -> str:
+    """Return the text as a code span."""
+    line = " ".join(str(text).splitlines())
+    ticks = "`" * (_longest_run(line) + 1)
+    padding = " " if line != line.strip("` ") or not line else ""
+    return f"{ticks}{padding}{line}{padding}{ticks}"
+
+
+def fenced(text: str, language: str = "text") -> str:
+    """Return the text as a code block, whose fence is longer than any that the text has."""
+    fence = "`" * max(3, _longest_run(text) + 1)
+    return f"{fence}{language}\n{text}\n{fence}"
+
+
+def _longest_run(text: str) -> int:
+    return max(map(len, re.findall("`+", text)), default=0)
