@@ -7,7 +7,7 @@ import base64
 import hashlib
 import inspect
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from functools import cache
 from pathlib import Path
 from typing import NamedTuple
@@ -19,7 +19,6 @@ from bench import PROGRAM
 from bench.checkers.traces import transitions
 from bench.checkers.traces.rules import BY_NAME
 from bench.core.analysis import periods
-from bench.core.case import Rounds
 from bench.core.secrets import WORD_CHARS, Secrets
 from bench.core.text.events import Event, of_faults
 from bench.core.timeline import RoundEnded
@@ -28,24 +27,26 @@ from bench.core.verdict import (
     Verdict,
     by_precedence,
     count_waivers,
-    first_violation,
+    signature,
 )
 from bench.report import terminal
-from bench.report.chart import MAX_NAMED_FAULTS, violation_name
+from bench.report.chart import MAX_NAMED_FAULTS
 from bench.report.drawing import svg
 from bench.report.fault_bars import FaultSummary, faults_before
 from bench.report.link_lanes import link_clues
 from bench.report.log_excerpts import application_excerpts, error_excerpt, node_excerpt
 from bench.report.log_panel import log_panel
-from bench.report.run_view import RunView, view_of
+from bench.report.reproduce_pane import reproduce_pane
+from bench.report.run_view import RunView, view_of, violation_address
 from bench.report.shapes import Chart
 from bench.report.stacks import stuck_nodes
 from bench.runs import store
 from bench.runs.private_files import write_atomically
-from bench.runs.store import RunState, StoredRun
+from bench.runs.store import StoredRun
 from bench.scenarios.known_bugs import BUGS
 from bench.verdicts import table
 from bench.verdicts.checklist import ChecklistRow, RecoveryCheck
+from faults.phrases import counted
 
 STATIC = Path(__file__).with_name("static")
 SCRIPTS = ("chart.js", "topology.js", "page.js")
@@ -55,7 +56,6 @@ VERDICT_SUMMARIES = {
     None: "The run has not been checked yet.",
     Verdict.ERROR: "An error occurred. Its cause may be the system, the test or the bench.",
     Verdict.UNKNOWN: "No violation was found, but some checks were inconclusive.",
-    Verdict.VALID: "All checks passed.",
     Verdict.SKIPPED: "The run was skipped.",
 }
 
@@ -111,27 +111,27 @@ def page(view: RunView) -> str:
     manifest = view.run.manifest
     results = by_precedence(terminal.applicable(view.results))
     inconclusive = [result for result in results if result.verdict in (Verdict.ERROR, Verdict.UNKNOWN)]
-    failures = view.violations or inconclusive
-    screens = [_screen(view, [violation]) for violation in view.violations] or [_screen(view, inconclusive)]
+    violations = [*view.violations, *view.further_violations]
+    screens = [_screen(view, [violation]) for violation in violations] or [_screen(view, inconclusive)]
+    panes = [reproduce_pane(view, violation, number) for number, violation in enumerate(violations, 1)]
     pinned = [(screen.chart.pin.at_s, screen.cause_s) for screen in screens if screen.chart.pin]
     instants = [at_s for times in pinned for at_s in times if at_s is not None]
     rows = terminal.applicable_recovery_checks(view.evidence, view.results)
     bug = BUGS.get(manifest.plan.seeded_bug or "")
-    # The case is embedded, so that the page alone is enough to reproduce the run.
-    case_json = view.case.to_json() if view.case else b""
-    is_attached = view.case and not view.case.applications and not view.run.secrets().within(case_json)
-    attached = Path(f"{manifest.name}.json") if is_attached else None
     return template("run.html").render(
         manifest=manifest,
         outcome=terminal.outcome(view.run),
-        summary=VERDICT_SUMMARIES.get(manifest.verdict, ""),
+        summary=_summary(view),
         header=terminal.header(manifest),
         screens=screens,
         results=results,
         applications=view.evidence.applications,
         max_faults=MAX_NAMED_FAULTS,
         describe_check=describe_check,
-        violation_name=violation_name,
+        violations=violations,
+        shown=[*view.violations, view.replay_target],
+        signature=signature,
+        address_of=violation_address,
         recovery_checks=_by_subject(rows),
         checks=[check for check in RecoveryCheck if any(row.check is check for row in rows)],
         rounds=list(view.evidence.records(RoundEnded)),
@@ -140,12 +140,21 @@ def page(view: RunView) -> str:
         bug=bug,
         pictures=[Markup(svg(screen.chart)) for screen in screens],
         faults=terminal.faults(view.case).splitlines() if view.case is not None else [],
-        attached=attached,
-        case_base64=base64.b64encode(case_json).decode(),
-        commands=dict(_next_commands(view, attached)),
-        advice=terminal.advice(failures),
+        reproduce_panes=panes or [reproduce_pane(view, None, 1)],
+        advice_after=terminal.advice,
         panel=log_panel(view.log, view.evidence, screens[0].chart, instants),
     )
+
+
+def _summary(view: RunView) -> str:
+    """Return the sentence that explains the run's verdict, or "" for a violation."""
+    verdict = view.run.manifest.verdict
+    if verdict is not Verdict.VALID:
+        return VERDICT_SUMMARIES.get(verdict, "")
+    skipped = sum(result.verdict is Verdict.SKIPPED for result in view.results)
+    if not skipped:
+        return "All checks passed."
+    return f"{counted(len(view.results) - skipped, 'check')} passed, and {counted(skipped, 'was', 'were')} skipped."
 
 
 def _by_subject(rows: list[ChecklistRow]) -> dict[str, dict[RecoveryCheck, ChecklistRow]]:
@@ -153,21 +162,6 @@ def _by_subject(rows: list[ChecklistRow]) -> dict[str, dict[RecoveryCheck, Check
     for row in rows:
         table.setdefault(row.subject, {})[row.check] = row
     return table
-
-
-def _next_commands(view: RunView, attached: Path | None) -> Iterator[tuple[str, str]]:
-    """Yield (purpose, shell command) to suggest. `attached` names the case file that the page embeds, if any."""
-    run = view.run
-    manifest = run.manifest
-    repeat = terminal.replay_command_for(attached, manifest) if attached else terminal.repeat_command(run)
-    if repeat and not (view.case and view.case.applications):
-        yield "to reproduce", repeat
-    if run.state is RunState.ENDED and manifest.verdict is None:
-        yield "to check the run", terminal.command("check", run.folder)
-    if view.has_steps:
-        yield "to keep it as a test", terminal.command("show", run.folder, "--as-test")
-    elif attached and view.case and isinstance(view.case.body, Rounds) and first_violation(view.results):
-        yield "to shrink the case", terminal.shrink_command_for(attached, manifest)
 
 
 def _screen(view: RunView, results: Sequence[CheckResult]) -> Screen:

@@ -1,6 +1,7 @@
 """The data behind a run's report."""
 
 import math
+import urllib.parse
 from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import cached_property
@@ -9,11 +10,13 @@ from bench.core.analysis.periods import STATUS_LAG_S
 from bench.core.case import Case
 from bench.core.evidence import Evidence, LogLine
 from bench.core.steps import Steps
-from bench.core.verdict import CheckResult, Verdict, distinct_violations, first_violation
+from bench.core.verdict import CheckResult, Verdict, by_precedence, distinct_violations, first_violation, signature
+from bench.replays.violations import find_in
 from bench.report.causes import Explanation, explain
 from bench.report.chart import chart_of
 from bench.report.shapes import Chart
 from bench.report.stored_log import read_log
+from bench.runs.manifest import RunKind
 from bench.runs.store import StoredRun
 
 
@@ -54,6 +57,26 @@ class RunView:
 
         return sorted(distinct, key=order_s)
 
+    @cached_property
+    def further_violations(self) -> list[CheckResult]:
+        """One violation of each signature that `violations` leaves out, although a search can report it.
+
+        A search reports a run's second INVALID if the first is known or ignored.
+        """
+        listed = {violation_address(violation) for violation in self.violations}
+        further: dict[str, CheckResult] = {}
+        for result in by_precedence(self.results):
+            if result.verdict.is_violation and (not result.is_secondary or result is self.replay_target):
+                further.setdefault(violation_address(result), result)
+        return [violation for address, violation in further.items() if address not in listed]
+
+    @cached_property
+    def replay_target(self) -> CheckResult | None:
+        """The violation that a replay looks for. None if this run lacks it, or if a replay looks for none."""
+        if self.case and self.case.violation:
+            return find_in(self.results, self.case.violation)
+        return first_violation(self.results) if self.run.manifest.kind is RunKind.TEST else None
+
     @property
     def chart(self) -> Chart:
         """The timeline with the earliest violation, if there is one."""
@@ -64,6 +87,11 @@ class RunView:
         if explanation is None:
             return chart_of(self.evidence, nodes, log=self.log)
         return chart_of(self.evidence, nodes, explanation.result, log=self.log, final_burst_s=explanation.final_burst_s)
+
+
+def violation_address(violation: CheckResult) -> str:
+    """Return the URL fragment that opens a run's report on this violation, such as "no+writes+after+cut"."""
+    return urllib.parse.quote_plus(str(signature(violation)), errors="backslashreplace")
 
 
 def view_of(run: StoredRun) -> RunView:

@@ -145,12 +145,31 @@ function showScreen(index) {
   choose(Number(frame.dataset.opens), { isPreset: true });
 }
 
+/** Show the violation that the page's address names, or else the first. A hidden tab appears once it is named. */
+function showAddressed() {
+  const tabs = [...document.querySelectorAll("[data-address]")];
+  const tab = tabs.find(({ dataset }) => `#${dataset.address}` === location.hash) ?? tabs[0];
+  if (tab) {
+    tab.checked = true;
+    tab.parentElement.hidden = false;
+    byId("violations").hidden = tabs.filter(({ parentElement }) => !parentElement.hidden).length < 2;
+  }
+  showScreen(tab?.value ?? "0");
+}
+
 function showPane() {
   for (const { value, checked } of byId("panes").querySelectorAll("input")) byId(value).hidden = !checked;
   showLines();
 }
 
-byId("violations")?.addEventListener("change", (event) => showScreen(event.target.value));
+byId("violations")?.addEventListener("change", (event) => {
+  history.replaceState(null, "", `#${event.target.dataset.address}`); // Back then still leads to the search's summary.
+  showAddressed();
+});
+addEventListener("hashchange", () => {
+  showAddressed();
+  scrollTo(0, 0);
+});
 byId("panes").addEventListener("change", showPane);
 byId("earlier").addEventListener("click", () => choose(changes.findLast((at) => at < moment) ?? moment));
 byId("later").addEventListener("click", () => choose(changes.find((at) => at > moment) ?? moment));
@@ -164,4 +183,4 @@ for (const link of document.querySelectorAll("[data-at]")) {
   });
 }
 showPane();
-showScreen("0");
+showAddressed();

@@ -17,12 +17,12 @@ from click.testing import CliRunner, Result
 from bench.cluster.cluster import Cluster
 from bench.commands.main import cli
 from bench.core.case import Case
-from bench.core.timeline import (
-    Killed,
-)
+from bench.core.timeline import Killed, ScenarioEnded
 from bench.core.verdict import CheckResult, Edge, Verdict
 from bench.replays import case_file
 from bench.report.page import describe_check, try_write_report, write
+from bench.report.reproduce_pane import reproduce_pane
+from bench.report.run_view import view_of
 from bench.runs import store
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.result import Run
@@ -31,6 +31,7 @@ from bench.scenarios import test_basics
 from bench.scenarios.known_bugs import BUGS
 from bench.verdicts.checklist import ChecklistRow, CheckState, RecoveryCheck
 from bench.workloads.key_value.requests import Put
+from tests import recorded_runs
 from tests.plans import plan
 from tests.runs import run_test
 
@@ -95,7 +96,7 @@ def test_report_describes_explains_and_reproduces_violation(
     assert "without checking the term of the preceding entry" in page, "the seeded bug"
     assert f"VIOLATION: {violation.reason}" in page, "the explanation"
     assert "python -m bench replay bug.json" in page
-    (address,) = re.findall('download="bug.json" href="data:application/json;base64,([^"]*)"', page)
+    address, *_ = re.findall('download="bug.json" href="data:application/json;base64,([^"]*)"', page)
     assert Case.from_json(base64.b64decode(address)) == case_file.load(BUGS["no_prev_check"].case_file), (
         "to be saved from it"
     )
@@ -107,9 +108,32 @@ def test_one_event_gives_one_headline_and_other_checks_are_folded(runs: Path) ->
     page = page_of(run_three_nodes(runs, checks=(lambda _: second, lambda _: first)).folder)
     shown, folded = page.split('<div id="checks"')
     assert re.search("<b>konsul</b>.*<h1>.*stale read; at n2.*</h1>.*<svg.*a pause.*the read", shown, re.DOTALL)
-    for text in (second.reason, ">VALID<"):
-        assert text in folded
-        assert text not in shown
+    assert re.findall(r'<div data-screen="\d"( hidden)?>\s*<h1>(.*)</h1>', shown) == [
+        ("", first.reason),
+        (" hidden", second.reason),
+    ]
+    assert re.findall('<label( hidden)?><input type="radio" name="screen"', shown) == ["", " hidden"]
+    assert second.reason in folded
+    assert ">VALID<" in folded
+    assert ">VALID<" not in shown
+
+
+@pytest.mark.parametrize(
+    ("verdict", "headline"),
+    [(Verdict.VALID, "All checks passed."), (Verdict.SKIPPED, "1 check passed, and 1 was skipped.")],
+)
+def test_the_headline_of_a_valid_run_counts_its_skipped_checks(runs: Path, verdict: Verdict, headline: str) -> None:
+    stored = recorded_runs.store_run(runs, 3, [ScenarioEnded(1)], (), ())
+    results = (CheckResult("first", Verdict.VALID, "fine"), CheckResult("mine", verdict, "why"))
+    write(store.with_results(stored, store.CheckResults(offline=results)))
+    assert f"<h1>{headline}</h1>" in page_of(stored.folder)
+
+
+def test_the_command_of_a_test_says_which_violation_it_looks_for(runs: Path) -> None:
+    outage = CheckResult("available", Verdict.OUTAGE, "no writes", 0.1)
+    stored = recorded_runs.store_run(runs, 3, [], (), (), outage, CheckResult("fresh", Verdict.INVALID, "stale", 0.2))
+    view = view_of(stored)
+    assert [reproduce_pane(view, violation, 1).other_target for violation in view.violations] == ["fresh", ""]
 
 
 @pytest.mark.parametrize(("crashed_s", "first"), [(0.15, "n1 exited"), (5, "n1 did not start")])
