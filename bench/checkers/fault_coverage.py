@@ -4,11 +4,11 @@ import itertools
 import math
 from bisect import bisect_left
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
-from bench.checkers.availability import write_gaps
+from bench.checkers.availability import WriteGap, write_gaps
 from bench.checkers.majorities import majorities
-from bench.core.analysis.periods import Period, fault_periods, periods_of
+from bench.core.analysis.periods import Period, awake_between, fault_periods, periods_of
 from bench.core.coverage import Coverage, RoundResult, unmet_preconditions
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome
@@ -22,14 +22,16 @@ from bench.core.timeline import (
     HalfClosed,
     NoPacketDrops,
     PortTaken,
+    Record,
     RoundEnded,
     Started,
     UnsyncedDataLost,
     UntrackedSyscall,
     VersionRan,
     VersionSet,
+    select,
 )
-from bench.core.verdict import NO_BENCH_FAILURE, CheckResult, Verdict
+from bench.core.verdict import NO_BENCH_FAILURE, CheckResult, Verdict, signature
 from faults.kinds import Fault, LinkFault, MessageFaults, Reset, Strand, Target, Toxic
 from faults.kinds.base import NODE, combined_hits
 from faults.kinds.mechanisms import UNCOUNTED, Hits
@@ -40,6 +42,7 @@ MAX_LOSSES_SHOWN = 3
 """The losses of unsynced data that fit in a result's one-line reason. Its details have all."""
 GAPS_PER_ROUND = 3
 """The search for the longest outage looks only at the longest gaps, because a run has a gap for every write."""
+OUTAGES_OF_WRITES = ("no writes", "no leader")
 REAL_PARTITIONS = "real partitions"
 EFFECT_OF_FAULT = "the effect of a fault"
 PRECONDITION_NOT_MET = "precondition not met"
@@ -181,24 +184,28 @@ def faults_that_hit(evidence: Evidence) -> set[str]:
     return {record.fault.kind for record, hits in evidence.derive(_hits) if not hits.missed}
 
 
-def coverage_of(evidence: Evidence) -> Coverage:
-    """Count the run's faults, rounds and operations. An operator's request counts as a fault."""
+def coverage_of(evidence: Evidence, results: Sequence[CheckResult] = ()) -> Coverage:
+    """Count the run's faults, rounds and operations. An operator's request counts as a fault.
+
+    The outages among the run's `results` count whole, although a pause of the clients splits a gap between writes.
+    """
     faults = [(record.fault.kind, hits.missed) for record, hits in evidence.derive(_hits)]
     faults += [("upgrades", "") for ran in evidence.records(VersionRan) if ran.changes]
     admin = (op for op in evidence.history if op.request.access is Access.ADMIN)
     requests = {op.request: op for op in sorted(admin, key=lambda op: op.ok)}  # Retries count once.
     faults += [(op.request.function, "" if op.ok else f"it was refused: {op.reason}") for op in requests.values()]
     rounds = tuple(evidence.records(RoundEnded))
+    reported = longest_reported_outage(results, evidence.timeline)
     return Coverage(
         injected=Counter(kind for kind, _ in faults),
         hit=Counter(kind for kind, missed in faults if not missed),
         misses={kind: missed for kind, missed in faults if missed},
         rounds=rounds,
-        longest_outage=max(_outages(evidence, rounds), default=(0.0, "")),
+        longest_outage=max([reported, *_outages(evidence, rounds)]),
         milliseconds=_durations_ms(evidence, rounds),
         acknowledged=sum(op.ok for op in evidence.history),
         results=tuple(round_results(evidence)),
-        write_gaps_ms=_write_gaps_ms(evidence, rounds),
+        write_gaps_ms=_write_gaps_ms(evidence, rounds, results),
     )
 
 
@@ -212,10 +219,11 @@ def _durations_ms(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Counter[s
     return durations_ms
 
 
-def _write_gaps_ms(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Counter[str]:
+def _write_gaps_ms(evidence: Evidence, rounds: Sequence[RoundEnded], results: Iterable[CheckResult]) -> Counter[str]:
     """Return the longest time without an acknowledged write, by round name."""
     longest_ms = Counter[str]()
-    gaps = write_gaps(evidence)
+    of_writes = (result for result in results if signature(result).symptom in OUTAGES_OF_WRITES)
+    gaps = [*write_gaps(evidence), *_reported_gaps(of_writes, evidence.timeline)]
     for ended in rounds:
         overlaps_s = (min(gap.until_s, ended.at_s) - max(gap.since_s, ended.since_s) for gap in gaps)
         gap_ms = round(1000 * max(overlaps_s, default=0))
@@ -230,8 +238,25 @@ def _outages(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Iterator[tuple
         since_s = max(gap.since_s, majority.since_s)
         until_s = min(gap.until_s, majority.until_s)
         if since_s < until_s:
-            name = next((ended.round.name for ended in rounds if since_s < ended.at_s), "the recovery phase")
-            yield until_s - since_s, name
+            yield until_s - since_s, _phase_at(since_s, rounds)
+
+
+def longest_reported_outage(results: Iterable[CheckResult], records: Sequence[Record]) -> tuple[float, str]:
+    """Return the longest OUTAGE among the results, as in `Coverage.longest_outage`. `records` has the run's rounds."""
+    rounds = list(select(records, RoundEnded))
+    outages = ((gap.lasted_s, _phase_at(gap.since_s, rounds)) for gap in _reported_gaps(results, records))
+    return max(outages, default=(0.0, ""))
+
+
+def _reported_gaps(results: Iterable[CheckResult], records: Sequence[Record]) -> Iterator[WriteGap]:
+    for result in results:
+        until_s = result.until_s or result.at_s
+        if result.verdict is Verdict.OUTAGE and result.since_s is not None and until_s is not None:
+            yield WriteGap(awake_between(records, result.since_s, until_s), result.since_s)
+
+
+def _phase_at(at_s: float, rounds: Sequence[RoundEnded]) -> str:
+    return next((ended.round.name for ended in rounds if at_s < ended.at_s), "the recovery phase")
 
 
 def no_bench_failure(evidence: Evidence) -> CheckResult:

@@ -43,7 +43,7 @@ class Coverage:
     """For each kind of fault that once had no effect, one reason why."""
     rounds: tuple[RoundEnded, ...] = ()
     longest_outage: tuple[float, str] = (0.0, "")
-    """The longest time in seconds in which a healthy majority acknowledged no write, and the name of its round."""
+    """The seconds and the round of the longest OUTAGE, or time in which a healthy majority acknowledged no write."""
     milliseconds: Counter[str] = field(default_factory=Counter)
     """The time spent in each phase of the runs."""
     acknowledged: int = 0

@@ -37,7 +37,7 @@ class Run:
         if not (results and results.all):
             raise UserError(f"{stored.id} has no result; check it with: {PROGRAM} check {stored.id}")
         manifest = stored.manifest
-        coverage = coverage_of(stored.evidence())
+        coverage = coverage_of(stored.evidence(), results.all)
         return cls(stored.folder, results.all, manifest.seconds or 0.0, manifest.digest, coverage)
 
     @property

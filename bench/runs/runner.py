@@ -586,7 +586,7 @@ def _store_simulation(cluster: SimulatedCluster, recording: Recording) -> str:
 
 
 def _coverage(spec: RunSpec, results: CheckResults, evidence: Evidence) -> Coverage:
-    coverage = replace(coverage_of(evidence), waived=count_waivers(results.offline))
+    coverage = replace(coverage_of(evidence, results.all), waived=count_waivers(results.offline))
     if coverage.rounds and acknowledged_writes_survive in spec.checks:
         verified, writes = count_verified(evidence)
         coverage = replace(coverage, writes=writes, verified_writes=verified)

@@ -6,7 +6,7 @@
 * `case_runner` runs one case, and returns its `case_result`. `context` decides how long that case runs.
 * `explore` runs many `seeds` on many workers, and adds each case to the `search_result`, which is stored for --resume.
   `progress` tracks running and finished cases, and keeps the violations of cases that never return a result.
-  `summary` reports what a search tested and skipped, and `changes` ranks the ways to test more.
+  `summary` reports what a search tested and skipped, with the `round_totals`. `changes` ranks the ways to test more.
   `settings_probe` measures for `doctor` whether the system's settings suit a search.
 * `pool` and `dask_cluster` start the workers, and `capacity` chooses their number.
 * `case_options` applies the user's options to a stored case.

@@ -4,16 +4,30 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from typing import Annotated
 
+import msgspec
+
+from bench.checkers.fault_coverage import longest_reported_outage
 from bench.core.build import Build
 from bench.core.case import Case
 from bench.core.coverage import Coverage
+from bench.core.timeline import RoundEnded
 from bench.core.verdict import CheckResult, Verdict, distinct_violations, signature
 from bench.core.violation import StoredViolation
 from bench.replays.known import KnownFinding, find_known
 from bench.replays.violations import find_in, stored_violation
 from bench.runs.result import Run
 from bench.search.context import CaseEvent
+
+
+class RunOutline(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The facts about a failure's run that a search stores for its summary."""
+
+    id: Annotated[str, msgspec.Meta(pattern=r"^[\w-]{0,100}\Z")] = ""
+    """The run's ID, or "" if its case did not end. It is no path, because the file may come from anybody."""
+    rounds: tuple[RoundEnded, ...] = ()
+    longest_outage: tuple[float, str] = (0.0, "")
 
 
 @dataclass(frozen=True)
@@ -36,6 +50,8 @@ class CaseResult:
     """The ID that matches this result to its `CaseEvent`s, as Dask may run a seed twice. Empty without Dask."""
     build: Build | None = None
     """The build of `run`, if this command has made that."""
+    outline: RunOutline = field(default_factory=RunOutline)
+    """The substitute for a missing `run`."""
 
     @classmethod
     def of(cls, case: Case, run: Run, build: Build | None = None) -> CaseResult:
@@ -53,7 +69,17 @@ class CaseResult:
             case = case.with_violation(stored_violation(event.violation, Coverage(rounds=event.rounds), ignored))
         note = "the run was cut short after it had detected this, so it has no report; a replay writes one"
         result = replace(event.violation, notes=(*event.violation.notes, note))
-        return cls(case, result, ignored=ignored)
+        outline = RunOutline(rounds=event.rounds, longest_outage=longest_reported_outage([result], event.rounds))
+        return cls(case, result, ignored=ignored, outline=outline)
+
+    def without_run(self) -> CaseResult:
+        """Return this failure as a search stores it. A stored file must not name a folder to which the bench writes."""
+        outline = RunOutline(self.run_id, self.coverage.rounds, self.coverage.longest_outage)
+        return CaseResult(self.case, self.result, is_shrunk=self.is_shrunk, outline=outline)
+
+    @property
+    def run_id(self) -> str:
+        return self.run.folder.name if self.run else self.outline.id
 
     @property
     def finished_run(self) -> Run:
@@ -63,7 +89,15 @@ class CaseResult:
 
     @property
     def coverage(self) -> Coverage:
-        return self.run.coverage if self.run else Coverage()
+        if self.run:
+            return self.run.coverage
+        return Coverage(rounds=self.outline.rounds, longest_outage=self.outline.longest_outage)
+
+    @property
+    def only_round(self) -> str:
+        """The name of the only round that the run executed, or "" if there was not exactly one."""
+        names = {ended.round.name for ended in self.coverage.rounds}
+        return names.pop() if len(names) == 1 else ""
 
     @property
     def violation(self) -> CheckResult | None:

@@ -32,6 +32,7 @@ from bench.runs.private_files import write_atomically
 from bench.search.case_result import CaseResult
 from bench.search.cases import SearchSpace
 from bench.search.progress import CaseAttempt
+from bench.search.round_totals import RoundTotals, with_case
 from bench.search.seeds import Ranges, count, difference, ranges_of, union
 from bench.search.selection import modifiers_of
 from bench.search.shrink import size
@@ -85,6 +86,10 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     """(Run count, total seconds) of each round in finished cases. After --resume, the least run rounds come first."""
     swept: SweptSteps = msgspec.field(default_factory=SweptSteps)
     """The steps of the sweeps in finished cases."""
+    round_totals: dict[str, RoundTotals] = {}
+    """The figures of each round for the summary. Unlike `rounds_run`, they include the cases without a verdict."""
+    longest_outage: tuple[float, str] = (0.0, "")
+    """The `Coverage.longest_outage` of the same cases."""
 
     def __post_init__(self) -> None:
         ranges: tuple[Ranges, ...] = (self.seeds, self.done, self.unknown, self.violated)
@@ -203,6 +208,8 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         seed = ranges_of([result.case.seed])
         if result.error and not self.error:
             self.error = f"in the case of seed {result.case.seed}: {result.error.reason}"
+        self.round_totals = with_case(self.round_totals, result)
+        self.longest_outage = max(self.longest_outage, result.coverage.longest_outage)
         if not result.is_decided:
             self.unknown = difference(union(self.unknown, seed), self.done)
             return
@@ -290,8 +297,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         failures = {}
         for signature, failure in self.failures.items():
             write_atomically(self.case_file(runs, signature), failure.case.to_json(), secrets)
-            # A run is left out, because a file from elsewhere must not name a folder to which the bench then writes.
-            failures[signature] = CaseResult(failure.case, failure.result, is_shrunk=failure.is_shrunk)
+            failures[signature] = failure.without_run()
         failing_seeds = {signature: self.failing_seeds[signature] for signature in failures}
         stored = msgspec.structs.replace(self, failures=failures, failing_seeds=failing_seeds)
         write_atomically(file, msgspec.json.encode(stored, order="deterministic") + b"\n", secrets)

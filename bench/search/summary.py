@@ -81,6 +81,7 @@ class SearchSummary:
         self.coverage = sum((run.coverage for run in search.totals.runs(decided=False)), self._decided)
         """The coverage of all cases of this command, including the cases without a verdict."""
         self.rounds = list(self._round_rows())
+        """The rounds of the whole search, including those from before --resume."""
         self.skips = [
             *self._skipped_faults(),
             *impossible_features(search.space.system),
@@ -97,6 +98,11 @@ class SearchSummary:
         seen = {(ended.round.name, point) for ended in self.coverage.rounds for point in ended.points}
         sweeps = {spec.name for spec in self._space.sweeps}
         return sum(name not in sweeps for name, _ in tried), sum(name not in sweeps for name, _ in seen)
+
+    def longest_outage(self) -> tuple[float, str]:
+        """Return the `Coverage.longest_outage` of the whole search, and of the runs that shrinking has found."""
+        of_findings = (failure.coverage.longest_outage for failure in self._result.failures.values())
+        return max([self._result.longest_outage, *of_findings])
 
     def too_long(self) -> list[str]:
         """Return the rounds that this search has left out, because they did not fit into its time."""
@@ -146,24 +152,22 @@ class SearchSummary:
         return changes
 
     def _round_rows(self) -> Iterator[RoundRow]:
-        met = [planned.name for planned in self.coverage.preconditions_met]
-        failures = (*self._search.totals.failed, *self._result.failures.values())
-        found = {(_only_round(failure), failure.result.verdict) for failure in failures}
+        shrunk = {(failure.only_round, failure.result.verdict) for failure in self._result.failures.values()}
         for name, known in self._known_rounds.items():
-            executed = [ended for ended in self.coverage.rounds if ended.round.name == name]
-            if not executed:
+            totals = self._result.round_totals.get(name)
+            if totals is None:
                 continue
             yield RoundRow(
                 round=name,
-                executed=len(executed),
-                completed=sum(not ended.missed for ended in executed),
-                preconditions_met=met.count(name),
-                seconds=round(sum(ended.at_s - ended.since_s for ended in executed), 1),
-                longest_gap_s=self.coverage.write_gaps_ms[name] / 1000,
-                found=tuple(verdict for verdict in Verdict if (name, verdict) in found),
+                executed=totals.executed,
+                completed=totals.completed,
+                preconditions_met=totals.preconditions_met,
+                seconds=round(totals.seconds, 1),
+                longest_gap_s=totals.longest_gap_ms / 1000,
+                found=tuple(verdict for verdict in Verdict if verdict in totals.found or (name, verdict) in shrunk),
                 sources=known.sources,
                 shows=tuple(_bugs_by_round().get(name, ())),
-                has_stand_in=any(ended.has_stand_in for ended in executed),
+                has_stand_in=totals.has_stand_in,
             )
 
     def _not_covered(self, name: str, kind: str, weight: int = 1) -> Skipped:
@@ -267,12 +271,6 @@ def failed_step(failure: CaseResult) -> str:
     """Return the `RoundEnded.step` of the sweep in which the violation was detected, or ""."""
     ended = round_of(failure.result, failure.coverage.rounds)
     return ended.step if ended else ""
-
-
-def _only_round(failure: CaseResult) -> str:
-    """Return the name of the only round that the failed run executed, or "" if there was not exactly one."""
-    names = {ended.round.name for ended in failure.coverage.rounds}
-    return names.pop() if len(names) == 1 else ""
 
 
 def _skipped_messages(space: SearchSpace) -> Skipped:

@@ -1,13 +1,12 @@
 """The result of a search as text for one screen, and its whole summary as an HTML page and as JSON.
 
-After --resume, the verdict, the violations and the skipped faults and rounds cover the whole search.
-All other figures count only the cases that this command ran.
+After --resume, the verdict, the violations, the table of rounds, the longest outage and the skipped faults and rounds
+cover the whole search. All other figures count only the cases that this command ran.
 """
 
 import math
 import os
 import shlex
-import urllib.parse
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
@@ -25,10 +24,12 @@ from bench.replays.known import why_cannot_cover
 from bench.report import terminal
 from bench.report.brief import ROWS, brief, height
 from bench.report.page import template
-from bench.report.run_view import view_of
+from bench.report.run_view import view_of, violation_address
 from bench.runs.private_files import write_atomically
-from bench.runs.store import CASE, SMALLEST
+from bench.runs.store import CASE, REPORT, SMALLEST
+from bench.search.case_result import CaseResult
 from bench.search.explore import Search
+from bench.search.search_result import known_key
 from bench.search.seeds import count, format_ranges
 from bench.search.shrinker import advice_if_rare, source_of
 from bench.search.summary import STAND_IN, RoundRow, SearchSummary, detection_phase, failed_step
@@ -52,8 +53,7 @@ class _Finding:
         """The signature without the faults that shrinking has removed."""
         self.seeds = search.result.failing_seeds[signature]
         self.case_file = search.result.case_file(search.runner.runs, signature)
-        self.report = str(self.failure.run.stored.report) if self.failure.run else ""
-        """The path of the HTML report, or "" if no run is attached, as after --resume."""
+        self.report = _report_of(self.failure, search)
         self._search = search
         self._known_folder = known_folder
 
@@ -81,20 +81,19 @@ class _Finding:
         run = self.failure.run
         replay = self.replay_command()
         commands = [terminal.as_test_line(self._source()), self._exclusion_hint()]
-        has_report = run is not None and run.stored.report.exists()  # A run without one cannot be explained either.
         reference = "" if math.isinf(rows) else self._reference_to_evidence()
-        if run and has_report and rows and not reference:
+        if run and self.report and rows and not reference:  # A run without a report cannot be explained either.
             violation = self.violation(names_round=False)
             return [*brief(view_of(run.stored), [violation], replay, rows - len(commands)), *commands]
         violation = replace(self.violation(), details=())
         if reference:
             violation = replace(violation, details=(reference,))
-        elif run and has_report:
+        elif run and self.report:
             violation = terminal.with_events(violation, run.stored.evidence())
         system = terminal.system_of(run.stored.manifest) if run else ""
         lines = [*terminal.result(violation, system=system), *terminal.advice([violation])]
-        if run and has_report:
-            lines.append(f"report: {terminal.relative_path(run.stored.report)}")
+        if self.report:
+            lines.append(f"report: {terminal.relative_path(self.report)}")
         return [*lines, f"replay: {replay}", *commands]
 
     def _reference_to_evidence(self) -> str:
@@ -148,14 +147,15 @@ class _Finding:
 
     def as_json(self) -> dict[str, object]:
         violation = self.failure.result
+        folder = _folder_of(self._search).absolute() / self.failure.run_id
         return {
             "verdict": violation.verdict,
             "name": self.name,
             "cases": count(self.seeds),
             "reason": violation.reason,
             "notes": violation.notes + terminal.advice_of(violation),
-            "report": self.report,
-            "run": str(self.failure.run.folder) if self.failure.run else "",
+            "report": str(self.report or ""),
+            "run": str(folder) if self.failure.run_id and folder.exists() else "",
             "replay": self.replay_command(),
             "mark_as_known": self.known_command(),
             "round": detection_phase(self.failure),
@@ -204,7 +204,7 @@ class SearchReport:
         changes = self._summary.best_changes()
         if verbose:
             lines += _table_of_rounds(self._summary.rounds)
-            lines += _footer(self._summary.coverage)
+            lines += _footer(self._summary)
             lines.append("skipped")
             lines += [f"  {skipped}: {reason}" for skipped, reason in self._summary.skip_reasons().items()]
             heading = "to test more"
@@ -238,16 +238,22 @@ class SearchReport:
 
     def write_page(self) -> Path:
         """Write the search's HTML summary next to its runs, and return the file's path. Raises OSError."""
-        folder = self._search.runner.runs / self._search.runner.name
-        violations = []
-        for finding in self._findings:
-            link = urllib.parse.quote(os.path.relpath(finding.report or finding.case_file, folder))
-            violations.append((finding.name, finding.violation(), link, finding.replay_command()))
+        folder = _folder_of(self._search)
+        violations = [
+            (finding.name, finding.violation(), self._link_to(finding.failure), finding.replay_command())
+            for finding in self._findings
+        ]
+        known = []
+        for row in self._known.rows if self._known else ():
+            failure = self._result.failures.get(known_key(row.finding))
+            known.append((row, failure, failure and self._link_to(failure)))
+        tally = [self._known.tally] if self._known else []
         page = template("search.html").render(
             system=self._search.space.system,
             verdict=self._result.verdict,
-            totals=[*self._totals(is_whole=True), *_footer(self._summary.coverage), *self._known_lines()],
+            totals=[*self._totals(is_whole=True), *_footer(self._summary), *tally],
             violations=violations,
+            known=known,
             advice_of=terminal.advice_of,
             rounds=self._summary.rounds,
             changes=self._summary.best_changes(),
@@ -257,6 +263,12 @@ class SearchReport:
         folder.mkdir(parents=True, exist_ok=True)
         write_atomically(file, page.encode(), Secrets())
         return file
+
+    def _link_to(self, failure: CaseResult) -> str:
+        """Return the URL of this violation in its report, relative to the summary, or "" if there is no report."""
+        if _report_of(failure, self._search) is None:
+            return ""
+        return f"{failure.run_id}/{REPORT}#{violation_address(failure.result)}"
 
     def _totals(self, *, is_whole: bool) -> Iterator[str]:
         if self._result.reason:
@@ -271,7 +283,8 @@ class SearchReport:
         yield self._cases_and_rounds()
         yield from self._result.describe_ignored()
         if self._search.done_earlier:
-            yield f"not counted here: {counted(count(self._search.done_earlier), 'case')} from before --resume"
+            earlier = counted(count(self._search.done_earlier), "case")
+            yield f"not counted here: {earlier} from before --resume, which the table of rounds includes"
         if self._search.lost_attempts:
             lost = counted(self._search.lost_attempts, "attempt")
             yield f"not counted here: {lost} with a violation on a lost worker"
@@ -360,9 +373,8 @@ class SearchReport:
         results = [f"{number} {result}" for result, number in by_result.items() if number]
         if results:
             cases += f" ({', '.join(results)})"
-        rows = self._summary.rounds
-        executed = sum(row.executed for row in rows)
-        met = sum(row.preconditions_met for row in rows)
+        executed = len(self._summary.coverage.rounds)
+        met = len(self._summary.coverage.preconditions_met)
         line = f"ran {cases} in {self._seconds:.0f} s"
         if executed:
             line += f"; rounds that met their precondition: {met} of {executed}"
@@ -453,7 +465,7 @@ class SearchReport:
             "too_long": self._summary.too_long(),
             "never_met_precondition": self._summary.never_met(),
             "waiting_longest": {"names": waiting, "since": _time_of(attempted_at) if attempted_at else None},
-            "longest_outage": coverage.longest_outage,
+            "longest_outage": self._summary.longest_outage(),
             "time_shares": _time_shares(coverage),
             "rounds": [row._asdict() for row in self._summary.rounds],
             "faults": faults,
@@ -465,6 +477,17 @@ class SearchReport:
                 for change in self._summary.best_changes()
             ],
         }
+
+
+def _folder_of(search: Search) -> Path:
+    """Return the folder that has the search's runs and its summaries."""
+    return search.runner.runs / search.runner.name
+
+
+def _report_of(failure: CaseResult, search: Search) -> Path | None:
+    """Return the HTML report of the failure's run, or None if its case did not end or the run has been removed."""
+    report = _folder_of(search).absolute() / failure.run_id / REPORT
+    return report if failure.run_id and report.exists() else None
 
 
 def _time_of(epoch_s: int) -> str:
@@ -480,13 +503,14 @@ def _table_of_rounds(rows: list[RoundRow]) -> Iterator[str]:
         yield f"{row.round:36}{counts}{times}  {' '.join(row.found):8} {row.remark}".rstrip()
 
 
-def _footer(coverage: Coverage) -> Iterator[str]:
+def _footer(summary: SearchSummary) -> Iterator[str]:
+    coverage = summary.coverage
     hits = [f"{fault} {coverage.hit[fault]} of {executed}" for fault, executed in coverage.injected.most_common()]
     if hits:
         yield f"faults that took effect: {', '.join(hits)}"
-    outage_s, outage_round = coverage.longest_outage
+    outage_s, outage_round = summary.longest_outage()
     if outage_round:
-        yield f"longest outage of a healthy majority: {outage_s:.1f} s, in {outage_round}"
+        yield f"longest outage despite a healthy majority: {outage_s:.1f} s, in {outage_round}"
     shares = [f"{part} {share:.0%}" for part, share in _time_shares(coverage).items()]
     if shares:
         yield f"time: {', '.join(shares)}"

@@ -1,7 +1,7 @@
 """Helpers that make `explore` and `shrink` cheap, by running their cases on simulated clusters in this process."""
 
 import shlex
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import Executor, Future
 from contextlib import nullcontext
 from dataclasses import replace
@@ -15,6 +15,7 @@ from bench.cluster.round_engine.sweep import END
 from bench.commands.main import cli
 from bench.core.case import Case
 from bench.core.verdict import CheckResult
+from bench.runs import store
 from bench.runs.result import Run
 from bench.runs.runner import run_case
 from bench.scenarios.rounds import ROUNDS, SWEEPS
@@ -82,3 +83,15 @@ def simulate_clusters(monkeypatch: pytest.MonkeyPatch, result_of: Callable[[int]
     monkeypatch.setattr("bench.search.shrinker.THIN_FAILURES", 0)
     monkeypatch.setattr("bench.search.shrink.ROUNDS_PER_ATTEMPT", 1)
     monkeypatch.setattr("bench.search.shrink.candidate_steps", lambda *_: [])
+
+
+def store_results(monkeypatch: pytest.MonkeyPatch, results: Sequence[CheckResult]) -> None:
+    """Like `simulate_clusters`, but give each run these `results`, in its folder too, from which its report is made."""
+
+    def run_simulated(case: Case, **options: Any) -> Run:
+        run = run_case(case, **options | {"backend": "simulated"})
+        store.with_results(run.stored, store.CheckResults(offline=tuple(results)))
+        return replace(run, results=tuple(results))
+
+    simulate_clusters(monkeypatch)
+    monkeypatch.setattr("bench.search.case_runner.run_case", run_simulated)

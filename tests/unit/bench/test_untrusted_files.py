@@ -254,6 +254,14 @@ def test_a_stored_search_cannot_name_a_folder_to_write_to(explore: list[str]) ->
     assert "cannot read" in result.output
 
 
+def test_a_stored_search_cannot_link_to_another_folder(explore: list[str]) -> None:
+    (file,) = Path("runs").rglob("search.json")
+    file.write_text(file.read_text().replace('"id":"', '"id":"../'))
+    result = bench(*explore, "--resume")
+    assert result.exit_code == 2
+    assert "outline.id" in result.output
+
+
 def test_a_resumed_search_is_shrunk_on_the_system_of_the_command_line(explore: list[str]) -> None:
     (file,) = Path("runs").rglob("search.json")
     file.write_text(file.read_text().replace('"konsul"', '"notes.py"'))

@@ -124,6 +124,18 @@ def test_the_longest_outage_names_its_round(search: Search) -> None:
     assert f"2.5 s, in {ROUND}" in SearchReport(search, seconds=1).summary_text(verbose=True)
 
 
+def test_the_rounds_and_the_longest_outage_add_up_over_a_resumed_search(search: Search) -> None:
+    run_once(search, [[CheckResult("check", Verdict.CRASH, "n2 exited", 1)]])
+    resumed = Search(search.space, search.runner, search.result.seeds, resume=True)
+    resumed.to_run = ((1, 1),)
+    text = run_once(resumed, [None, [PASSED]], replace(COVERAGE, longest_outage=(1.0, "other")))
+    summary = SearchSummary(resumed)
+    (row,) = summary.rounds
+    assert (row.executed, row.completed, row.preconditions_met, row.seconds, row.found) == (4, 2, 2, 10, ("CRASH",))
+    assert summary.longest_outage() == (2.5, ROUND)
+    assert "rounds that met their precondition: 1 of 2" in text
+
+
 @pytest.mark.parametrize("peers", ["peers", "peers over udp"])
 def test_the_missing_faults_of_messages_are_listed_as_skipped(peers: str, tmp_path: Path) -> None:
     (tmp_path / "system.toml").write_text(f"""

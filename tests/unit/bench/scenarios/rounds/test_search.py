@@ -262,7 +262,9 @@ def test_the_summary_of_a_resumed_search_has_its_earlier_violations(tmp_path: Pa
     (found,), (kept,) = (json.loads(result.stdout)["summary"]["violations"] for result in (first, second))
     assert second.exit_code == 1
     assert kept["name"] == found["name"]
-    assert kept["report"] == ""
+    for field in ("report", "run", "round"):
+        assert kept[field] == found[field] != ""
+    assert f"report: {Path(kept['report']).relative_to(tmp_path)}" in second.stderr
     (replay,) = re.findall("bench (replay .*)", second.stderr)
     assert bench(tmp_path, replay).exit_code == 1
 

@@ -24,7 +24,8 @@ from bench.core.timeline import (
     Started,
     Status,
 )
-from bench.core.verdict import CheckResult, distinct_violations
+from bench.core.verdict import CheckResult, Verdict, distinct_violations
+from bench.core.violation import FailureSignature
 from bench.runs.checking import check_all
 from bench.workloads.key_value.requests import Cas, Delete, Freshness, Get, Put
 from faults.kinds import Cut, Pause
@@ -292,6 +293,20 @@ def test_the_longest_outage_can_be_that_of_the_recovery() -> None:
     seconds, where = coverage_of(Evidence(history, {}, timeline)).longest_outage
     assert round(seconds) == 20
     assert where == "the recovery phase"
+
+
+@pytest.mark.parametrize(
+    ("symptom", "outage_s", "gap_s"), [("no writes", 15, 15), ("no linearizable reads", 15, 5), ("", 5, 5)]
+)
+def test_a_pause_of_the_clients_does_not_split_a_reported_outage(symptom: str, outage_s: int, gap_s: int) -> None:
+    history = tuple(at(at_s, Put("k", "x"), NOT_KNOWN) for at_s in (*range(10, 16), *range(20, 25)))
+    timeline = Started(0, "n1"), RoundEnded(30, 0, PlannedRound("first")), ScenarioEnded(40)
+    verdict = Verdict.OUTAGE if symptom else Verdict.VALID
+    result = CheckResult("available", verdict, "", 20, since_s=10, until_s=25, signature=FailureSignature(symptom))
+    coverage = coverage_of(Evidence(history, {}, timeline), [result])
+    seconds, where = coverage.longest_outage
+    assert (round(seconds), where) == (outage_s, "first")
+    assert round(coverage.write_gaps_ms["first"] / 1000) == gap_s
 
 
 def test_an_outage_that_only_a_heal_has_ended_suggests_no_entry() -> None:
