@@ -73,7 +73,7 @@ class CaseEvent(NamedTuple):
     attempt: str = ""
     """An ID that distinguishes the runs of one seed on Dask."""
     explanation: str = ""
-    """The text that explains the violation which the case has just reported."""
+    """The text that explains `violation`, which the case's previous event has reported."""
     is_idle: bool = False
     """Whether the case only waits, under a light load (`RoundWaits.is_idle`)."""
 
@@ -147,7 +147,8 @@ class SearchContext:
         rounds = tuple(evidence.records(RoundEnded))
         self.events.append(CaseEvent(seed, CHECKS, found.verdict, 0.0, violation=found, rounds=rounds))
         if found.verdict not in self.known_verdicts:
-            self.events.append(CaseEvent(seed, CHECKS, seconds=0.0, explanation=early_brief(folder, evidence, found)))
+            explanation = early_brief(folder, evidence, found)
+            self.events.append(CaseEvent(seed, CHECKS, seconds=0.0, violation=found, explanation=explanation))
 
     def has_found(self, violation: CheckResult) -> bool:
         if violation.verdict in self.known_verdicts:  # Its signature may stand for a known and for a new bug.

@@ -110,7 +110,8 @@ class Search:
         """The violations that running cases have reported, by failure signature. Their results come later."""
         self._explanations: list[CaseEvent] = []
         """The explanations of `proven` violations that the command has not taken yet."""
-        self._explained_seeds = set[int]()
+        self._explained_seeds: dict[str, int] = {}
+        """The seed of the case whose explanation the command has taken, by failure signature."""
         self._attempts = defaultdict[tuple[int, str], CaseAttempt](CaseAttempt)
         """The attempts by their seed and ID."""
         self.replay_commands: dict[str, str] = {}
@@ -123,14 +124,14 @@ class Search:
 
     @property
     def found(self) -> set[str]:
-        """The signatures of the distinct failures so far. An INVALID that the final checks renamed counts only once."""
-        announced = {event.seed for event in self.proven.values() if event.verdict == Verdict.INVALID}
-        found = set(self.proven)
-        for signature in self.result.signatures:
-            failure = self.result.failures[signature]
-            if failure.result.verdict is not Verdict.INVALID or failure.case.seed not in announced:
-                found.add(signature)
-        return found
+        """The signatures of the distinct failures so far. One that the final checks renamed counts only once."""
+        renamed = self._renamed()
+        return {*self.proven, *(signature for signature in self.result.signatures if signature not in renamed)}
+
+    def _renamed(self) -> dict[str, str]:
+        """Map a failure's final signature to the other one under which it is `proven`."""
+        renamed = (pair for attempt in self._attempts.values() for pair in attempt.renamed.items())
+        return {signature: event.signature for signature, event in renamed if event.signature in self.proven}
 
     @property
     def done(self) -> Ranges:
@@ -147,22 +148,18 @@ class Search:
         return sum(seed in ended and not attempt.result for (seed, _), attempt in self._attempts.items())
 
     def take_explanations(self) -> Iterator[str]:
-        """Yield each new explanation of a `proven` violation, for the command to print."""
+        """Yield the first explanation of each `proven` violation, for the command to print."""
         while self._explanations:
             event = self._explanations.pop(0)
-            yield event.explanation
-            self._explained_seeds.add(event.seed)
+            # Cases on several machines report the same violation, and so may two that find it at the same time.
+            if event.signature not in self._explained_seeds:
+                yield event.explanation
+                self._explained_seeds[event.signature] = event.seed
 
     def explained_seed(self, signature: str) -> int | None:
         """Return the seed of the case whose explanation of this finding the command has printed, or None."""
-        failure = self.result.failures[signature]
-        for name, event in self.proven.items():
-            # The final checks may have renamed an INVALID.
-            are_invalid = event.verdict == failure.result.verdict == Verdict.INVALID
-            is_same_finding = name == signature or (are_invalid and event.seed == failure.case.seed)
-            if event.seed in self._explained_seeds and is_same_finding:
-                return event.seed
-        return None
+        seeds = self._explained_seeds
+        return seeds.get(signature, seeds.get(self._renamed().get(signature, "")))
 
     def workers(self, dask: str | None, report: Callable[[str], None]) -> AbstractContextManager[WorkerPool]:
         """Return a context manager for the worker pool: local processes, or the Dask cluster at the address `dask`."""
@@ -223,7 +220,7 @@ class Search:
                 self.totals.too_long.add(event.too_long)
             if event.explanation:
                 self._explanations.append(event)
-            if event.signature and event.verdict not in self._known_verdicts:
+            elif event.signature and event.verdict not in self._known_verdicts:
                 self.proven.setdefault(event.signature, event)
                 self.totals.note_found(event.signature)
             if event.is_idle:

@@ -5,7 +5,7 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 
-from bench.core.verdict import Verdict
+from bench.core.verdict import CheckResult, Verdict, signature
 from bench.core.violation import is_covered
 from bench.replays.known import KnownFinding
 from bench.runs.result import Run
@@ -84,6 +84,19 @@ class CaseAttempt:
         ]
 
     @property
+    def renamed(self) -> dict[str, CaseEvent]:
+        """The violations reported mid-run to which the final checks gave another signature, by that signature."""
+        if not (self.result and self.result.violation):
+            return {}
+        final = {str(signature(found)): found for found in (self.result.violation, *self.result.other_violations)}
+        return {
+            name: event
+            for name, found in final.items()
+            for event in self.events
+            if event.violation and event.signature not in final and _is_same_failure(event.violation, found)
+        }
+
+    @property
     def is_inconclusive(self) -> bool:
         """Whether a violation reported mid-run is in doubt: proven in a run that passed, or suspected and undecided."""
         proven = {event.verdict for event in self.events if event.violation}
@@ -94,6 +107,19 @@ class CaseAttempt:
     @property
     def _has_passed(self) -> bool:
         return self.result is not None and self.result.result.verdict is Verdict.VALID
+
+
+def _is_same_failure(reported: CheckResult, final: CheckResult) -> bool:
+    """Return whether a violation that a case reported mid-run is this final one, whatever their names are.
+
+    The final reads can turn a stale read into a lost write, and the traces "no writes" into "no leader".
+    """
+    if reported.verdict is not final.verdict:
+        return False
+    if final.verdict is Verdict.OUTAGE:
+        since_s = max(outage.since_s or 0 for outage in (reported, final))
+        return all(since_s <= (outage.until_s or outage.at_s or 0) for outage in (reported, final))
+    return final.verdict is Verdict.INVALID
 
 
 class Totals:

@@ -92,6 +92,49 @@ def test_an_invalid_that_the_final_reads_rename_is_found_once(search: Search) ->
     assert search.found == {"stale read"}
 
 
+def outage(symptom: str, since_s: float, until_s: float) -> CheckResult:
+    return replace(OUTAGE, signature=FailureSignature(symptom), at_s=since_s + 10, since_s=since_s, until_s=until_s)
+
+
+def explained(seed: int, violation: CheckResult) -> list[CaseEvent]:
+    reported = CaseEvent(seed, "the checks", violation.verdict, 0.0, violation=violation)
+    return [reported, reported._replace(verdict="", explanation=f"evidence of seed {seed}")]
+
+
+@pytest.mark.parametrize(
+    ("final", "is_same"),
+    [(outage("no leader", 1, 20), True), (outage("no leader", 30, 45), False), (replace(LOST, at_s=5), False)],
+)
+def test_an_outage_that_the_final_checks_rename_is_found_and_explained_once(
+    search: Search, final: CheckResult, is_same: bool
+) -> None:
+    reported, explanation = explained(0, outage("no writes", 2, 13))
+    workers = pool(reported, CaseResult(search.space.case_of(0), final))
+    workers.events.append(explanation)
+    list(search.run(workers))
+    assert list(search.take_explanations()) == ["evidence of seed 0"]
+    assert len(search.found) == (1 if is_same else 2)
+    assert search.explained_seed(str(final.signature)) == (0 if is_same else None)
+
+
+def test_a_violation_that_several_cases_report_at_once_is_explained_once(search: Search) -> None:
+    workers = pool(CaseEvent(0, "longer_log"))
+    workers.events.extend([*explained(0, OUTAGE), *explained(1, OUTAGE), *explained(2, STALE), *explained(3, OUTAGE)])
+    with closing(search.run(workers)) as batches:
+        next(batches)
+    assert list(search.take_explanations()) == ["evidence of seed 0", "evidence of seed 2"]
+
+
+def test_the_summary_has_the_outage_of_a_case_that_did_not_end_but_no_link(search: Search) -> None:
+    reported, _ = explained(0, outage("no writes", 2, 17.3))
+    with closing(search.run(pool(reported))) as batches:
+        next(batches)
+    page = SearchReport(search, seconds=1).write_page().read_text()
+    assert "healthy majority: 15.3 s" in page
+    assert "It has no report" in page
+    assert "<a " not in page
+
+
 @pytest.mark.parametrize(("event", "attempt"), [(SUSPECTED, "retry"), (PROVEN, "first")])
 def test_a_pass_after_an_unconfirmed_violation_is_an_error(search: Search, event: CaseEvent, attempt: str) -> None:
     run_once(search, event, attempt, PASSED)
