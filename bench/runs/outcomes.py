@@ -84,6 +84,12 @@ def _kind_of_place(result: CheckResult, raised: BaseException) -> str:
     return type(raised).__name__ if without_pytest(raised) is raised else HANG  # Pytest-timeout has raised it.
 
 
+def _with_call(error: UnsupportedError) -> str:
+    """Return the error's message, and the user's statement that needs the missing capability."""
+    place = None if is_raised_by_user(error) else place_of_error(error, "")
+    return f"{error}; needed at {line_of(error)}: {place.statement.removesuffix(':')}" if place else str(error)
+
+
 def _classify(raised: BaseException, phase: Phase, cluster: Cluster, manifest: Manifest) -> CheckResult:
     error = without_pytest(raised)
     is_test = phase is Phase.TEST
@@ -105,7 +111,7 @@ def _classify(raised: BaseException, phase: Phase, cluster: Cluster, manifest: M
         case OSError(errno=errno.EMFILE) if not is_raised_by_user(error):
             return CheckResult(OUTCOME, Verdict.ERROR, out_of_descriptors(), at_s=cluster.now_s)
         case UnsupportedError() if is_test:
-            return CheckResult(OUTCOME, Verdict.SKIPPED, str(error))
+            return CheckResult(OUTCOME, Verdict.SKIPPED, _with_call(error))
         case AssertionError() if phase in (Phase.TEST, Phase.RECOVERY) and is_raised_by_user(error):
             return _failed_assertion(cluster, error)
         case AssertionError() if not isinstance(raised, AssertionError):  # Pytest-timeout has interrupted the bench.
