@@ -103,7 +103,7 @@ def test_the_http_template_works_once_it_is_filled_in(project: Project) -> None:
     project.run("bench init")
     project.edit("mydb.toml", QUORUMDB)
     opening = 'os.open(sys.argv[2] + "/synchronous", os.O_CREAT | os.O_WRONLY | os.O_SYNC)'
-    project.edit("quorumdb.py", {'print(f"recovered': f'{opening}\n        print(f"recovered'})
+    project.edit("quorumdb.py", {'print(f"recovered': f'{opening}\n        "/n2/" in sys.argv[2] or print(f"recovered'})
 
     output = project.run("bench doctor --system mydb.toml")
 
@@ -111,6 +111,7 @@ def test_the_http_template_works_once_it_is_filled_in(project: Project) -> None:
     assert steps_in(output) == steps_in("\n".join(shown))
     assert missing_lines(shown[-5:], output) == []
     assert "runs folder" not in output
+    assert "note: n2 logged nothing" in output
     assert "note: O_SYNC: such writes are never lost" in output
     assert "if your system has this feature, add [leader]" in output
     assert "1 passed" in project.run("pytest -p bench.pytest_plugin test_mydb.py")

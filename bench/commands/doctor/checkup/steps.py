@@ -13,6 +13,7 @@ from bench.backends.live.startup import await_formed
 from bench.cluster.recovery.phase import RecoveryPhase
 from bench.commands.doctor.checkup.data_folders import DataFolders, describe, shared_folder
 from bench.commands.doctor.checkup.keys import KeyProbe
+from bench.commands.doctor.checkup.logs import LogWatch
 from bench.commands.doctor.checkup.results import StepError, StepResult
 from bench.core.case import Case
 from bench.core.checker import AnyCheck
@@ -70,7 +71,7 @@ class Checkup(NamedTuple):
     folder: Path
     """The stored run, which has the nodes' whole log."""
     notes: list[str]
-    """A warning for each syscall that the nodes used and that some faults cannot intercept."""
+    """A warning for each syscall that the nodes used and that some faults cannot intercept, and for empty logs."""
     other: CheckResult | None
     """A violation that the run's checks have found, if the failed step found none. `replay` then refers to it."""
     replay: Replay | None
@@ -97,6 +98,7 @@ def check_up(
     failure = None
     with open_run(spec, runs) as session:
         cluster = session.live_cluster()
+        logs = LogWatch(cluster)
         steps = _Steps(cluster, spec.checks, on_progress)
         for result in steps.results():
             on_result(result)
@@ -105,6 +107,7 @@ def check_up(
                 break
         outcome = session.end_test(failure)
     notes = [f"{record.interface}: {record.effect}" for record in select(cluster.timeline, UntrackedSyscall)]
+    notes += logs.notes()
     replay = None
     other = None if result.violation or steps.has_misplaced_state else first_violation(session.results)
     found = result.violation or other
@@ -417,7 +420,7 @@ class _Steps:
             raise StepError(problem, advice, evidence, violation=result)
         if broken := [row for row in function_rows(self._backend.evidence(), counts_refusals=True) if row.is_open]:
             raise StepError(summarize(broken), "fix the client", self._failed_requests())
-        return "every acknowledged write was read back, and all checks pass"
+        return "every acknowledged write was read back, and no check failed"
 
     def _failed_requests(self) -> list[str]:
         """Return two lines, the last request and its response, for each type of client request that never succeeded."""
