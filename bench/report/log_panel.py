@@ -47,6 +47,7 @@ class LogPanel(NamedTuple):
     """In time order."""
     sources: list[str]
     omissions: list[str]
+    has_all_lines: bool
 
 
 def log_lanes(log: Iterable[LogLine], sources: Sequence[str], to_s: float) -> Iterator[Lane]:
@@ -87,7 +88,7 @@ def log_panel(log: Iterable[LogLine], evidence: Evidence, chart: Chart, instants
         rows += _states(lane)
     rows.sort(key=lambda row: row.at_s)
     sources = dict.fromkeys([*(lane.name for lane in programs), *(line.node for line in kept)])
-    return LogPanel(rows, list(sources), omissions)
+    return LogPanel(rows, list(sources), omissions, len(kept) == total)
 
 
 def _closest_lines(log: Iterable[LogLine], instants: Sequence[float]) -> tuple[list[LogLine], int]:

@@ -110,12 +110,12 @@ class Counterexample:
         else:
             calls = f"the first {self.completed} completed calls{of_part}"
             yield f"{calls} have no legal order; without the last one they do"
-        for heading, calls, total in self.sections():
-            if not calls:
+        for heading, listed, total in self.sections():
+            if not listed:
                 continue
-            omitted = total - len(calls)
+            omitted = total - len(listed)
             yield f"{heading} ({omitted} more)" if omitted else heading
-            for call in calls:
+            for call in listed:
                 yield f"  {describe(call)}"
                 if note := self.note_on(call):
                     yield f"{NOTE_INDENT}{note}"

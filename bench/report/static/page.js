@@ -11,6 +11,7 @@ const rows = byId("rows").textContent.split("\n").filter(Boolean).map((line) => 
   return { at: Number(at), source, kind, parts: parts.filter(Boolean), text: parts.join(" ") };
 });
 const lines = rows.filter(({ kind }) => kind === "log" || kind === "fault");
+const hasWholeLog = byId("rows").hasAttribute("data-whole"); // Otherwise a node may have logged since its last line here.
 const changes = rows.filter(({ kind }) => kind === "state" || kind === "faults").map(({ at }) => at);
 const namesOf = (group) => document.querySelector("aside").dataset[group].split(" ").filter(Boolean);
 const showTopology = drawTopology(byId("topology"));
@@ -54,7 +55,7 @@ function showStates() {
     return tableRow(name, label, [
       kind === "silent" && `no status for ${age(last.state.get(name))}`,
       applied && `index ${applied.text} seen ${age(applied)} ago`,
-      last.log.has(name) && `logged ${age(last.log.get(name))} ago`,
+      hasWholeLog && last.log.has(name) && `logged ${age(last.log.get(name))} ago`,
     ]);
   });
   byId("states").replaceChildren(tableRow("network", faultsOf("network").length ? "" : "no fault"), ...programs);

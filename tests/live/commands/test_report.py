@@ -18,6 +18,7 @@ from bench.api import Cluster
 from bench.core.case import PlannedRound
 from bench.core.timeline import FaultBegan, FaultEnded, RoundEnded, ScenarioEnded
 from bench.core.verdict import CheckResult, Verdict
+from bench.report.export import export
 from bench.report.page import write
 from bench.runs.store import StoredRun
 from bench.scenarios import test_basics
@@ -156,6 +157,15 @@ def test_folded_lanes_and_panes_open_without_scrolling_the_page(open_report: Ope
         find(page, "#panes :checked").send_keys(Keys.RIGHT)
         assert in_view(page, f"#{pane}")
         assert not scrolls(page, "html")
+
+
+def test_an_export_does_not_say_when_a_node_last_logged(browser: Chrome, tmp_path: Path) -> None:
+    run = write(recorded_runs.outage(tmp_path / "runs")).run
+    export(run, tmp_path / "sent")
+    for report, says_it in (run.report, True), (tmp_path / "sent" / run.report.name, False):
+        browser.get(report.as_uri())
+        assert "Leader" in find(browser, "#states").text.title()
+        assert ("logged" in find(browser, "#states").text) == says_it
 
 
 def test_the_selected_moment_shows_which_links_were_cut(open_report: Opener) -> None:
