@@ -20,6 +20,7 @@ from bench.control.command_log import recording_commands, with_placeholders
 from bench.control.cut_layers import CutLayers
 from bench.control.event_feed import EventFeed
 from bench.control.groups import parse_groups
+from bench.control.observations import Observations
 from bench.core import steps
 from bench.core.analysis import views
 from bench.core.analysis.membership import Membership, MemberState
@@ -111,6 +112,7 @@ class Commands:
         self.last_change = object()
         """A token that each command in `CHANGES` replaces when it ends."""
         self.feed = EventFeed(cluster.backend.recording.log, cluster.timeline)
+        self.observations = Observations(cluster.backend)
         self.table = {name: self._command(name) for name in NAMES}
 
     def _command(self, name: str) -> CommandHandler:
@@ -141,7 +143,9 @@ class Commands:
         """
         cluster = self._cluster
         links = self._backend.links
+        since_s = cluster.now_s
         statuses = self._statuses()
+        self.observations.add(statuses, since_s)
         shards = shard_leaders(self._backend)
         members = _reported_members(statuses.values())
         leader = leader_among(statuses.values())
@@ -193,7 +197,7 @@ class Commands:
 
     def _disagreements(self, membership: Membership) -> list[dict[str, Any]]:
         """Return each disagreement between the nodes' status reports, with its start time and duration."""
-        found = views.disagreement_starts(self._cluster.timeline, membership)
+        found = views.disagreement_starts(self.observations.timeline(), membership)
         now_s = self._cluster.now_s
         return [
             {"words": disagreement.sentence, "since_s": round(since_s, 1), "for_s": round(now_s - since_s)}

@@ -428,6 +428,9 @@ class ViewsPolled(Record, frozen=True):
     Includes nodes without clients, which have no view.
     """
 
+    def repeats(self, earlier: "ViewsPolled | None") -> bool:
+        return earlier is not None and (earlier.views, earlier.advertised) == (self.views, self.advertised)
+
 
 class LinksUsed(Record, frozen=True):
     """The bytes and connections on the links of nodes and applications since `since_s`. Idle links are left out."""

@@ -14,6 +14,7 @@ from bench.core.text.events import phrase
 from bench.core.timeline import (
     ApplicationStarted,
     ApplicationStopped,
+    BenchFroze,
     Exited,
     ShutDown,
     Started,
@@ -28,6 +29,8 @@ from faults.links import CLIENT
 
 COMMIT_BUCKETS = 400
 """The most steps that a node's commit index is drawn with, however many commits it traced."""
+MAX_POLL_GAP_S = 3.0
+"""The longest time between two polls of an open live page, which alone polls while a debugger holds the run."""
 MARKS = {
     "start": "start",
     "vote": "vote",
@@ -117,9 +120,15 @@ def _unobserved(node: str, evidence: Evidence) -> Iterator[tuple[float, float]]:
     for period in fault_periods(evidence.timeline):
         if node in period.nodes and CLIENT in period.nodes:
             yield period.since_s, period.until_s
+    statuses_s = sorted(status.at_s for status in evidence.records(Status) if status.node == node)
+    for freeze in evidence.records(BenchFroze):
+        within_s = [at_s for at_s in statuses_s if freeze.since_s < at_s < freeze.at_s]
+        for since_s, until_s in itertools.pairwise([freeze.since_s, *within_s, freeze.at_s]):
+            if until_s - since_s > MAX_POLL_GAP_S:
+                yield since_s, until_s
     if not all(start.has_clients for start in evidence.records(Started) if start.node == node):
         return  # Such a node has no view.
-    polls = [(status.at_s, True) for status in evidence.records(Status) if status.node == node]
+    polls = [(at_s, True) for at_s in statuses_s]
     for poll in evidence.records(ViewsPolled):
         if any(view.node == node for view in poll.views):
             polls.append((poll.at_s, True))

@@ -79,9 +79,14 @@ class LiveState(ClusterState):
         if not self.lifecycle.is_open:
             return super().evidence()
         self.record_freezes()  # The caller may have woken up before the watchdog.
-        hold = freezes.CLOCK.current_hold
+        holds = self.current_holds()
         evidence = super().evidence()
-        return replace(evidence, timeline=(*evidence.timeline, self._as_record(hold))) if hold else evidence
+        return replace(evidence, timeline=(*evidence.timeline, *holds)) if holds else evidence
+
+    def current_holds(self) -> list[BenchFroze]:
+        """Return a record of the debuggers' present hold, if there is one. The timeline gets it only at its end."""
+        hold = freezes.CLOCK.current_hold
+        return [self._as_record(hold)] if hold else []
 
     def record_freezes(self) -> None:
         with self._freezes_lock:

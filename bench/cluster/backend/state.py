@@ -151,24 +151,24 @@ class ClusterState:
     def with_clients(self, nodes: Iterable[str]) -> list[str]:
         return [node for node in nodes if node not in self.without_clients]
 
-    def record_views(
-        self, statuses: Iterable[NodeStatus | None], since_s: float, *, always: bool = False
-    ) -> ViewsPolled:
-        """Return each node's members and leader, given the `statuses` of a poll that began at `since_s`.
-
-        The result is added to the timeline if it differs from the last poll's, or if `always` is set.
-        """
+    def views_of(self, statuses: Iterable[NodeStatus | None], since_s: float) -> ViewsPolled:
+        """Return each node's members and leader, given the `statuses` of a poll that began at `since_s`."""
         has_leader = self.supports("leader")
         member_lists = self.guarantees.get("member_lists", "all") if self.supports("members") else "none"
         responding = [status for status in statuses if status]
         advertised = tuple((status.name, status.advertised_leader) for status in responding if status.advertised_leader)
         queried = (status for status in responding if status.name not in self.without_clients)
         views = tuple(view_of(status, has_leader=has_leader, member_lists=member_lists) for status in queried)
+        return ViewsPolled(self.now_s, since_s, views, has_leader, advertised)
+
+    def record_views(
+        self, statuses: Iterable[NodeStatus | None], since_s: float, *, always: bool = False
+    ) -> ViewsPolled:
+        """Return `views_of` a poll. Add them to the timeline if they differ from the last poll's, or if `always`."""
         with self._views_lock:
-            polled = ViewsPolled(self.now_s, since_s, views, has_leader, advertised)
-            last = self._last_views
-            is_due = always or last is None or (last.views, last.advertised) != (views, advertised)
-            if is_due and (has_leader or self.supports("members")):
+            polled = self.views_of(statuses, since_s)
+            is_due = always or not polled.repeats(self._last_views)
+            if is_due and (polled.has_leader or self.supports("members")):
                 self._last_views = polled
                 self.timeline.record(polled)
         return polled

@@ -111,7 +111,7 @@ def cluster_blueprint(cluster: LiveCluster, commands: Commands, pages: OpenPages
     quick_status = partial(commands.status, scan_bypasses=False)
     status = with_cache(quick_status, STATUS_TTL_S, lambda: (active_faults(), commands.last_change))
     traces = {node: cluster.backend.processes[node].plan.trace for node in cluster.nodes}
-    picture = with_cache(RecentActivity(cluster, traces).picture, PICTURE_TTL_S)
+    picture = with_cache(RecentActivity(cluster, traces, commands.observations.timeline).picture, PICTURE_TTL_S)
     checks = RunningChecks(cluster.backend.recording.folder, cluster.plan.system)
     violation = with_cache(checks.violation, CHECK_TTL_S, active_faults, CHECK_CPU_BUDGET, clock=time.monotonic)
     blueprint = Blueprint("cluster", __name__)

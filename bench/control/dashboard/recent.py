@@ -2,7 +2,7 @@
 
 import contextlib
 import mmap
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -11,7 +11,7 @@ import msgspec
 from bench.cluster.cluster import Cluster
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.history import merge_retries
-from bench.core.timeline import ScenarioEnded
+from bench.core.timeline import Record, ScenarioEnded
 
 WINDOW_S = 60.0
 TAIL_BYTES = 4 * 1024 * 1024
@@ -25,10 +25,16 @@ _decode: Any = msgspec.json.Decoder(dict[str, Any]).decode
 
 
 class RecentActivity:
-    """The last minute of a cluster's history and node traces. Not thread-safe."""
+    """The last minute of a cluster's history and node traces. Not thread-safe.
 
-    def __init__(self, cluster: Cluster, traces: Mapping[str, Path]) -> None:
+    `timeline` returns the records to draw, by default those of the cluster.
+    """
+
+    def __init__(
+        self, cluster: Cluster, traces: Mapping[str, Path], timeline: Callable[[], Iterable[Record]] | None = None
+    ) -> None:
         self._cluster = cluster
+        self._timeline = timeline or cluster.timeline.copy
         self._traces = {node: _Trace(file) for node, file in traces.items()}
 
     def picture(self) -> str:
@@ -49,7 +55,7 @@ class RecentActivity:
             history=tuple(merge_retries([*history.completed_since(since_s), *history.in_flight()])),
             traces={node: trace.since(since_s) for node, trace in self._traces.items()},
             # Without an end, an outage would seem to stop at the last response.
-            timeline=(*cluster.timeline, ScenarioEnded(cluster.now_s)),
+            timeline=(*self._timeline(), ScenarioEnded(cluster.now_s)),
             settings=cluster.plan.settings,
         )
 

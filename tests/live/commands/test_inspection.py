@@ -1,10 +1,13 @@
 """Commands reach the cluster of a running test."""
 
+from __future__ import annotations
+
 import re
 import stat
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import msgspec
 import pytest
@@ -12,17 +15,24 @@ import pytest
 from bench.backends.live.backend import LiveCluster
 from bench.backends.live.waiting import wait_until
 from bench.cluster.round_engine.cluster import RoundCluster
+from bench.control.client import find
 from bench.control.commands_of_test import CommandsOfTest
 from bench.control.registry import RegistryEntry
 from bench.core.case import PlannedRound
-from bench.core.timeline import FaultBegan, select
+from bench.core.timeline import FaultBegan, Status, ViewsPolled, select
 from bench.runs import store
 from bench.workloads.key_value.requests import Put
 from faults.errors import UserError
 from faults.kinds import Pause
 from faults.unpatched import new_session
 from tests import forked
-from tests.live.terminal import Terminal, bench, final_output, wait_for_output, wait_until_unused
+from tests.live.browser import errors
+from tests.live.commands.live_page import Page
+from tests.live.databases import require
+from tests.live.terminal import Terminal, bench, final_output, leader_of_majority, wait_for_output, wait_until_unused
+
+if TYPE_CHECKING:
+    from selenium.webdriver import Chrome
 
 PYTEST = ("pytest", "-p", "bench.pytest_plugin", "--cluster-profile=low-latency")
 HOLD = """
@@ -33,6 +43,10 @@ def hold(name="held"):
     pathlib.Path(name).read_text()
 """
 """The start of a user's test file. `hold` blocks until `release`."""
+ROLE_TITLES = """
+const titles = [...document.querySelectorAll("#picture rect > title")].map((title) => title.textContent);
+return titles.filter((title) => title.includes("reported the role"));
+"""
 
 
 def start(terminal: Terminal, tests: str, *options: str, input: str = "") -> forked.Process:
@@ -106,6 +120,55 @@ def test_it(cluster):
     assert [began.fault.kind for began in evidence.records(FaultBegan)] == ["kill"]
     assert any(op.ok and op.request == Put("x", "2") for op in evidence.history)
     assert state_files(terminal) == []
+
+
+@pytest.mark.long
+def test_at_a_breakpoint_the_table_the_alerts_and_the_timeline_agree(
+    terminal: Terminal, browser: Chrome, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The lanes of etcd come from polls, whereas the bundled node traces its roles."""
+
+    def polls_in_evidence() -> int:
+        return sum(isinstance(record, Status | ViewsPolled) for record in only_run(terminal).evidence().timeline)
+
+    def last_role(node: str) -> str:
+        titles = browser.execute_script(ROLE_TITLES)
+        return str([title for title in titles if title.startswith(f"{node}: ")][-1])
+
+    require("etcd")
+    monkeypatch.setenv("BENCH_STATE_DIR", terminal.environment["BENCH_STATE_DIR"])
+    tests = """
+def test_it(cluster):
+    old = cluster.wait_for_leader()
+    cluster.network.isolate(old)
+    cluster.wait_for_leader(among=cluster.others(old))
+    pathlib.Path("old").write_text(old)
+    breakpoint()
+"""
+    test = start(terminal, tests, "--cluster-runs=runs", "--cluster-system=etcd", input="hold()\ncontinue\n")
+    await_hold(terminal, test)
+    old = (terminal.folder / "old").read_text()
+    page = Page(browser, find(only_name(terminal)).page())
+    page.until(lambda: f"but {old} names no leader" in page.find("#views").text, "the old leader steps down")
+    page.until(lambda: browser.find_elements("css selector", "#picture svg"), "the page shows the timeline")
+    page.until(lambda: "Leader" not in last_role(old), "the lane of the old leader shows that")
+
+    page.find("#heal").click()
+    page.until(lambda: page.find("#views").text == "", "the nodes agree")
+    dead = terminal.status()["leader"]
+    page.find(f'[aria-label="kill {dead}"]').click()
+    page.settle()
+    recorded = polls_in_evidence()
+    leader = leader_of_majority(terminal, other_than=dead)
+    page.until(lambda: browser.title.startswith(f"{leader} leads"), "the page shows the new leader")
+    page.until(lambda: page.find("#views").text == "", "no alert names the dead node")
+    page.until(lambda: "Leader" in last_role(leader), "the lane of the new leader shows its role")
+    assert "as the leader" not in bench(terminal, "status")
+    assert polls_in_evidence() == recorded
+    assert errors(browser) == []
+
+    release(terminal)
+    assert "1 passed" in final_output(test)
 
 
 def test_several_tests_are_listed_and_the_cluster_of_up_comes_first(terminal: Terminal) -> None:

@@ -13,6 +13,7 @@ from bench.core.case import PlannedRound
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.timeline import (
+    BenchFroze,
     Exited,
     Killed,
     Record,
@@ -174,6 +175,20 @@ def test_a_status_is_old_while_the_node_does_not_respond(silence: list[Record]) 
     result = chart(Status(1, "n1", 1, "Leader", None), *silence, ScenarioEnded(60))
     shown = spans_of(lanes(result, Group.NODES)["n1"])
     assert shown == [(1, 2, "leader"), (2, 4, "old status: leader"), (4, 60, "leader")]
+
+
+@pytest.mark.parametrize(
+    ("polls_s", "expected"),
+    [
+        ([], [(1, 2, "leader"), (2, 10, "old status: leader"), (10, 60, "leader")]),
+        ([3, 8, 9], [(1, 3, "leader"), (3, 8, "old status: leader"), (8, 60, "leader")]),
+        (range(2, 10), [(1, 60, "leader")]),
+    ],
+)
+def test_a_status_is_old_during_a_hold_unless_the_live_page_polls(polls_s: list[int], expected: list[object]) -> None:
+    statuses = [Status(at_s, "n1", at_s, "Leader", None) for at_s in (1, *polls_s)]
+    result = chart(*statuses, BenchFroze(10, 2, 8, ("the test",)), ScenarioEnded(60))
+    assert spans_of(lanes(result, Group.NODES)["n1"]) == expected
 
 
 def test_a_status_is_old_from_the_start_of_a_kill() -> None:
