@@ -20,6 +20,7 @@ from bench.control.command_log import recording_commands, with_placeholders
 from bench.control.cut_layers import CutLayers
 from bench.control.event_feed import EventFeed
 from bench.control.groups import parse_groups
+from bench.control.link_switches import LinkSwitches, Switchable
 from bench.control.observations import Observations
 from bench.core import steps
 from bench.core.analysis import views
@@ -73,7 +74,7 @@ from faults.phrases import listed
 
 CHANGES = (
     *("inject", "heal", "restart", "resume", "workload", "member", "spawn"),
-    *("cut", "uncut", "rejoin", "partition"),
+    *("cut", "switch", "rejoin", "partition"),
 )
 """The commands that change the status."""
 NAMES = (
@@ -103,6 +104,7 @@ class Commands:
         self._on_down = on_down
         self._workload = BackgroundWorkload(cluster)
         self._layers = CutLayers()
+        self._switches = LinkSwitches()
         self._changing_links = locks.RLock()
         self._changing_processes = locks.Lock()
         self._changing_clients = locks.Lock()
@@ -230,6 +232,7 @@ class Commands:
             "state": process.state,
             "faults": [*states, HELD] if process.is_held else states,
             "is_held": process.is_held,
+            "is_restarting": node in self._restarting,
             "version": version.name if version else None,
             "member": member,
             "members": list(status.members) if status and "addresses" not in status.inferred else None,
@@ -255,6 +258,7 @@ class Commands:
             "exit_code": application.exit_code,
             "faults": [*states, HELD] if application.is_held else states,
             "is_held": application.is_held,
+            "is_restarting": name in self._restarting,
         }
 
     def stacks(self, node: str | None = None, may_pause: bool = False) -> dict[str, Any]:
@@ -395,9 +399,8 @@ class Commands:
         return {link for link, state in self._backend.links.faults.states.items() if state.cut}
 
     def cut(self, fault: Cut) -> dict[str, Any]:
-        """Cut those of the fault's links that are not cut yet, so that `uncut` or `rejoin` can restore the rest."""
-        if fault.on or fault.port:
-            raise UserError("cannot undo a cut with a trigger or a port; use inject")
+        """Cut those of the fault's links that are not cut yet, so that `rejoin` can restore the rest."""
+        _require_undoable(fault)
         with self._changing_links:
             links = fault.find_targets(self._cluster.nodes, self._cluster.injector.resolve)
             cut_before = self._cut_links()
@@ -408,10 +411,27 @@ class Commands:
             self._layers.add(links, cut_before)
         return {}
 
-    def uncut(self, links: Annotated[tuple[Link, ...], msgspec.Meta(min_length=1)]) -> dict[str, Any]:
-        """Undo the latest cut of the first link, on those of `links` that it has cut."""
+    def switch(self, control: str, fault: Switchable, is_on: bool) -> dict[str, Any]:
+        """Put the fault on its links, or end the faults of its class there. The page's `control` can then undo that."""
+        _require_undoable(fault)
+        injector = self._cluster.injector
+        kind = type(fault)
         with self._changing_links:
-            self._heal_whole_cuts(self._layers.undo(links, self._cut_links()))
+            links = fault.find_targets(self._cluster.nodes, injector.resolve)
+            states = self._cluster.network.state()
+            if unknown := [link for link in links if link not in states]:
+                raise UserError(f"there is no link {unknown[0]}")
+            on_links = cast("Switchable", _on_targets(fault, links))
+            change = self._switches.click(control, on_links, states, is_on=is_on)
+            # A new fault replaces that of an earlier command without a gap, but would add to that of a `with` block.
+            of_blocks = {link for other in injector.active() if not other.by_command for link in other.targets}
+            ending = [link for link in change.links if link not in change.after or link in of_blocks]
+            if kind is Cut:
+                self._heal_whole_cuts(ending)
+            elif ending:
+                self.heal(links=tuple(ending), only=kind.__name__)
+            for new in change.faults:
+                self._begin(new)
         return {}
 
     def rejoin(self, node: str) -> dict[str, Any]:
@@ -590,6 +610,9 @@ class Commands:
 
         Returns the healed `nodes` and `links`, the `cancelled` triggered faults, and details on those links.
         """
+        if not (nodes or links):
+            with self._changing_links:
+                self._switches.reset()
         with self._changing_links if links else self._healing[nodes]:
             return self._heal(nodes, links, only)
 
@@ -649,6 +672,11 @@ class Commands:
         stopping = [name for name in self._programs() if self._backend.processes.exists(name)]
         self._on_down(by)
         return {"nodes": stopping, "folder": str(self._backend.recording.folder)}
+
+
+def _require_undoable(fault: Switchable) -> None:
+    if fault.on or (isinstance(fault, Cut) and fault.port):
+        raise UserError("cannot undo a fault with a trigger or a port; use inject")
 
 
 def _on_targets(fault: AnyFault, targets: Sequence[Target]) -> AnyFault:

@@ -1,4 +1,4 @@
-"""The user's overlapping cuts, so that the live page can undo one of them."""
+"""The user's overlapping cuts, so that the live page can undo an isolation."""
 
 from collections.abc import Collection, Sequence, Set
 
@@ -20,17 +20,6 @@ class CutLayers:
         self._update(cut)
         new = set(links)
         self._layers = [*(layer for layer in self._layers if layer != new), new]
-
-    def undo(self, links: Sequence[Link], cut: Set[Link]) -> set[Link]:
-        """Take `links` out of the latest cut of the first of them, and return the links to heal.
-
-        Those that another cut has too stay cut, unless nothing would change then.
-        """
-        self._update(cut)
-        layer = next((layer for layer in reversed(self._layers) if links[0] in layer), set())
-        undone = layer.intersection(links)
-        layer -= undone
-        return undone.difference(*self._layers) or undone
 
     def rejoin(self, endpoint: str, nodes: Sequence[str], cut: Set[Link]) -> set[Link]:
         """Remove the cut that isolates a node or application, and return the links to heal.

@@ -126,6 +126,34 @@ def test_a_second_click_on_a_link_undoes_only_the_first(page: Page) -> None:
     assert click("n1", "n2") == {}
 
 
+@pytest.mark.parametrize(
+    ("earlier", "is_line", "clicked"),
+    [
+        ({"fault": "Delay", "latency_ms": 50}, True, ["cut", "50ms"]),
+        ({"fault": "Cut", "mode": "refuse", "both_ways": False}, True, None),
+        ({"fault": "Cut", "mode": "hold"}, False, ["cut"]),
+        ({"fault": "Cut", "both_ways": False}, False, None),
+    ],
+)
+def test_a_second_click_restores_the_earlier_fault_of_a_link(
+    page: Page, earlier: dict[str, object], is_line: bool, clicked: list[str] | None
+) -> None:
+    def click() -> dict[str, list[str]]:
+        page.click(f"{link('n2', 'n3')} .hit" if is_line else cell)
+        page.settle()
+        return dict(status()["link_labels"])
+
+    cell = '#matrix [data-from="n2"][data-to="n3"]'
+    send_command("default", "inject", fault={**earlier, "sources": ["n2"], "targets": ["n3"]})
+    before = status()["link_labels"]
+    page.until(lambda: page.find(cell).get_attribute("class") == "faulty", "the page shows the fault")
+    if not is_line:
+        page.find("#more").click()
+    first = click()
+    assert click() == before
+    assert first.get("n2->n3") == clicked
+
+
 @pytest.mark.parametrize("gap_s", [0, 0.35])
 def test_a_double_click_is_one_action(up: Terminal, page: Page, gap_s: float) -> None:
     def recorded() -> list[str]:

@@ -293,9 +293,13 @@ function filterLog() {
 
 // Controls
 
-const OTHER_FAULTS = {
-  delay: { label: /\dms( |$)/, fault: { fault: "Delay", latency_ms: 200 } },
-  bandwidth: { label: /\dK( |$)/, fault: { fault: "Bandwidth", rate_kib_s: 16 } },
+/** The faults of the link table, each with the label of a link that has it. */
+const LINK_FAULTS = {
+  blackhole: { label: "cut", fault: { fault: "Cut", mode: "blackhole" } },
+  refuse: { label: "refuse", fault: { fault: "Cut", mode: "refuse" } },
+  hold: { label: "hold", fault: { fault: "Cut", mode: "hold" } },
+  delay: { label: "200ms", fault: { fault: "Delay", latency_ms: 200 } },
+  bandwidth: { label: "16K", fault: { fault: "Bandwidth", rate_kib_s: 16 } },
 };
 const PROGRAM_ACTIONS = {
   isolate: (node) => command("cut", { fault: { fault: "Cut", sources: [node] } }),
@@ -326,28 +330,22 @@ function onClick(area, controls, act) {
   });
 }
 
+/** Cut both directions, or heal their cuts. Other faults remain. */
 function clickLine({ dataset: { from: a, to: b } }) {
   const links = between(a, b);
-  if (links.some(isCut)) return command("heal", { links, only: "Cut" });
-  if (linkFaults(a, b) || linkFaults(b, a)) return command("heal", { links });
-  return command("cut", { fault: { fault: "Cut", links } });
+  return command("switch", { control: "line", fault: { fault: "Cut", links }, is_on: !links.some(isCut) });
 }
 
-/** Add the selected fault to a link, or remove it. The link's other faults remain. */
+/** Put the selected fault on a link, or remove it. Faults of other kinds remain. */
 function clickCell({ dataset: { from: a, to: b } }) {
-  const mode = $("#fault").value;
-  if (mode in OTHER_FAULTS) {
-    const { label, fault } = OTHER_FAULTS[mode], links = between(a, b);
-    if (label.test(linkFaults(a, b))) return command("heal", { links, only: fault.fault });
-    return command("inject", { fault: { ...fault, links } });
-  }
-  const links = $("#one-way").checked ? [[a, b]] : between(a, b);
-  return isCut([a, b]) ? command("uncut", { links }) : command("cut", { fault: { fault: "Cut", mode, links } });
+  const { label, fault } = LINK_FAULTS[$("#fault").value];
+  const links = fault.mode && $("#one-way").checked ? [[a, b]] : between(a, b);
+  const isActive = linkFaults(a, b).split(" ").includes(label);
+  return command("switch", { control: `cell ${a} ${b}`, fault: { ...fault, links }, is_on: !isActive });
 }
 
 function partition({ groups }) {
-  const mode = $("#fault").value;
-  return command("partition", { groups, mode: mode in OTHER_FAULTS ? "blackhole" : mode });
+  return command("partition", { groups, mode: LINK_FAULTS[$("#fault").value].fault.mode });
 }
 
 /** The last clause of an error, if it names an option of the command line. */

@@ -25,10 +25,11 @@ from bench.control import handover, registry
 from bench.control.api import ControlServer, control_app
 from bench.control.client import send_command
 from bench.control.commands import CommandHandler, Commands
+from bench.control.link_switches import Switchable
 from bench.core import steps
 from bench.core.timeline import FaultBegan, UserCommand, select
 from faults.errors import UserError
-from faults.kinds import Cut, Delay, Kill, Pause
+from faults.kinds import Bandwidth, Cut, Delay, Kill, Pause
 from faults.links import Link, Mode
 from faults.network.http_client import HttpClient, HttpResponse
 from faults.processes.managed import allow_open_files
@@ -253,6 +254,10 @@ PAUSE_N1 = ("inject", {"fault": Pause("n1")})
 Request = tuple[str, dict[str, Any]]
 
 
+def switch(fault: Switchable, *, is_on: bool) -> Request:
+    return "switch", {"control": "cell", "fault": fault, "is_on": is_on}
+
+
 @pytest.mark.parametrize(
     ("earlier", "repeated"),
     [
@@ -267,7 +272,8 @@ Request = tuple[str, dict[str, Any]]
         ([KILL_N1], ("heal", {})),
         ([PAUSE_N1], ("resume", {"nodes": ["n1"]})),
         ([ISOLATE_N1], ("rejoin", {"node": "n1"})),
-        ([ISOLATE_N1], ("uncut", {"links": [("n1", "n2")]})),
+        ([ISOLATE_N1], switch(Cut(links=(Link("n1", "n2"),)), is_on=False)),
+        ([], switch(Delay(sources=("n1",), latency_ms=20), is_on=True)),
     ],
 )
 def test_two_equal_requests_at_once_are_one_action(
@@ -357,14 +363,56 @@ def test_a_healed_cut_does_not_outlast_a_rejoin() -> None:
     assert cut_pairs(cluster) == set()
 
 
-@pytest.mark.parametrize("second", [(N1_TO_N2,), (N1_TO_N2, N2_TO_N1)])
-def test_uncut_leaves_an_earlier_cut_of_the_other_direction(second: tuple[Link, ...]) -> None:
+BOTH = (N1_TO_N2, N2_TO_N1)
+
+
+def click(commands: Commands, fault: Switchable, *, is_on: bool) -> None:
+    name, arguments = switch(fault, is_on=is_on)
+    send(commands, name, **arguments)
+
+
+@pytest.mark.parametrize("is_on", [True, False])
+@pytest.mark.parametrize("is_of_block", [True, False])
+@pytest.mark.parametrize(
+    ("earlier", "fault"),
+    [
+        ([Cut(links=BOTH, mode=Mode.REFUSE), Delay(links=BOTH, latency_ms=20)], Cut(links=BOTH)),
+        ([Cut(links=(N2_TO_N1,), mode=Mode.HOLD)], Cut(links=BOTH)),
+        ([Cut(links=(N1_TO_N2,), mode=Mode.HOLD), Cut(links=(N2_TO_N1,), mode=Mode.REFUSE)], Cut(links=BOTH)),
+        ([Cut(sources=("n1",), mode=Mode.HOLD)], Cut(links=(N1_TO_N2,))),
+        ([Delay(sources=("n1",), latency_ms=50, jitter_ms=5), Cut(links=BOTH)], Delay(links=BOTH, latency_ms=200)),
+        ([Bandwidth(links=(N2_TO_N1,), rate_kib_s=4)], Bandwidth(links=BOTH, rate_kib_s=16)),
+    ],
+)
+def test_the_second_click_on_a_switch_restores_its_links(
+    earlier: list[Switchable], fault: Switchable, is_of_block: bool, is_on: bool
+) -> None:
     commands, cluster = simulated_commands()
-    send(commands, "cut", fault=Cut(links=(N2_TO_N1,), mode=Mode.REFUSE))
-    before = cluster.network.state()
-    send(commands, "cut", fault=Cut(links=second))
-    send(commands, "uncut", links=[N1_TO_N2, N2_TO_N1])
-    assert cluster.network.state() == before
+    with contextlib.ExitStack() as blocks:
+        for other in earlier:
+            if is_of_block:
+                blocks.enter_context(cluster.inject(other))
+            else:
+                send(commands, "inject", fault=other)
+        before = cluster.network.state()
+        for _ in range(2):
+            click(commands, fault, is_on=is_on)
+            for link in fault.links:
+                active = [other.fault for other in cluster.injector.active(link) if type(other.fault) is type(fault)]
+                assert [other.effect for other in active] == ([fault.effect] if is_on else [])
+            click(commands, fault, is_on=not is_on)
+            assert cluster.network.state() == before
+
+
+@pytest.mark.parametrize("between", [("heal", {}), ("inject", {"fault": Cut(links=(N1_TO_N2,), mode=Mode.HOLD)})])
+def test_a_switch_restores_nothing_after_another_change(between: Request) -> None:
+    commands, cluster = simulated_commands()
+    send(commands, "inject", fault=Cut(links=BOTH, mode=Mode.REFUSE))
+    click(commands, Cut(links=BOTH), is_on=False)
+    name, arguments = between
+    send(commands, name, **arguments)
+    click(commands, Cut(links=BOTH), is_on=True)
+    assert [cluster.network.state()[link].cut for link in BOTH] == [Mode.BLACKHOLE] * 2
 
 
 @pytest.mark.parametrize(
