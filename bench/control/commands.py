@@ -87,6 +87,7 @@ WARN_OF_DEAD_CLIENTS = ("status", "workload", "inject", "heal", "restart")
 IDEMPOTENT_FAULTS = (Cut, Delay, Bandwidth, PacketLoss, Pause, SlowDisk, ClockJump)
 """The faults that change nothing if they are active already. A second `Strand`, for one, silences new connections."""
 STATUS_EVENTS = 50
+NO_WORKLOADS = "this system supports no built-in workload"
 CommandHandler = tuple[Any, Callable[[Any], dict[str, Any]]]
 """The type of a command's arguments, and the function that performs it."""
 
@@ -164,6 +165,7 @@ class Commands:
         recording = self._backend.recording
         prometheus = self._backend.prometheus
         firing = prometheus.poll_alerts() if prometheus else []
+        workloads = self._workload.choices()
         return {
             "nodes": rows,
             "applications": list(map(self._application_row, self._backend.processes.applications)),
@@ -185,7 +187,8 @@ class Commands:
                 {"alert": alert.name, "severity": alert.severity, "words": alert.description} for alert in firing
             ],
             "clients": self._workload.state(),
-            "workloads": self._workload.choices(),
+            "workloads": workloads,
+            "why_no_workloads": None if workloads else self._backend.why_unsupported("workload") or NO_WORKLOADS,
             "events": [(event.at_s, event.source, event.message) for event in self.feed.after(0)[-STATUS_EVENTS:]],
             "folder": str(recording.folder),
             "log": str(recording.log),
@@ -491,7 +494,8 @@ class Commands:
         """Restart nodes. Return the nodes that are still down, and the events that triggered faults meanwhile.
 
         `wipe` deletes their data, `older` restores an earlier copy, and `without` deletes one kind, such as "log".
-        `system` names another version to run. With `only_if_down`, a node that is up is an error, and is not killed.
+        `system` names another version to run. With `only_if_down`, a node that is up is an error, and is not killed,
+        and one that another command is restarting is left to that command.
         """
         cluster = self._cluster
         processes = self._backend.processes
@@ -500,7 +504,9 @@ class Commands:
         if system is not None and not SystemSpec.parse(system).is_trusted(SystemSpec.parse(cluster.plan.system)):
             system = str(handover.take("version"))
         nodes = tuple(map(self._resolve_program, nodes))
-        with self._restarting_once(nodes, only_if_down=only_if_down), recording_commands(cluster) as commands:
+        with self._restarting_once(nodes, only_if_down=only_if_down) as nodes, recording_commands(cluster) as commands:
+            if not nodes:
+                return {"down": [], "triggered": []}
             if system is not None:
                 for node in nodes:
                     cluster.set_version(node, system)
@@ -519,9 +525,11 @@ class Commands:
         return {"down": [node for node in nodes if not processes.exists(node)], "triggered": events}
 
     @contextlib.contextmanager
-    def _restarting_once(self, nodes: Sequence[str], *, only_if_down: bool) -> Iterator[None]:
-        """Refuse other restarts of these nodes during the block."""
+    def _restarting_once(self, nodes: tuple[str, ...], *, only_if_down: bool) -> Iterator[tuple[str, ...]]:
+        """Yield the nodes to restart, and refuse other restarts of them during the block."""
         with self._changing_processes:
+            if only_if_down:
+                nodes = tuple(node for node in nodes if node not in self._restarting)
             for node in nodes:
                 if node in self._restarting:
                     raise UserError(f"cannot restart {node}: another command is restarting it; wait for that one")
@@ -529,7 +537,7 @@ class Commands:
                     raise UserError(f"{node} is up already")
             self._restarting.update(nodes)
         try:
-            yield
+            yield nodes
         finally:
             self._restarting.difference_update(nodes)
 

@@ -48,7 +48,8 @@ class CommandsOfTest(Commands):
 
     def status(self, *, scan_bypasses: bool = True) -> dict[str, Any]:
         """Return the status with the test's name. Only the run decides when to scan for bypasses."""
-        return {"test": self._current_test(), **super().status(scan_bypasses=False), "workloads": []}
+        status = super().status(scan_bypasses=False)
+        return {"test": self._current_test(), **status, "workloads": [], "why_no_workloads": REFUSALS["workload"]}
 
     def _statuses(self) -> dict[str, NodeStatus | None]:
         return {node: self._backend.read_status(node) for node in self._cluster.nodes}

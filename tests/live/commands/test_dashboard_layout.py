@@ -28,11 +28,14 @@ from tests.plans import plan
 
 if TYPE_CHECKING:
     from selenium.webdriver import Chrome
+    from selenium.webdriver.remote.webelement import WebElement
 
 pytestmark = pytest.mark.long
 
 LAPTOP = (1366, 768)
 PHONE = (420, 800)
+SMALL_PHONE = (360, 740)
+TABLET = (900, 800)
 NARROW = (560, 700)
 LONG_TEXT = "a text that needs several lines " * 20
 CUT = link_label(LinkState(cut=Mode.BLACKHOLE))
@@ -51,6 +54,18 @@ const observer = new IntersectionObserver((entries) => {
 document.querySelectorAll(selector).forEach((element) => observer.observe(element));
 """
 IS_CUT_OFF = "const [e] = arguments; return e.scrollWidth > e.clientWidth || e.scrollHeight > e.clientHeight"
+LAYOUT_RULES_IN_DRAWINGS = """
+const sheet = [...document.styleSheets].find(({ href }) => href.endsWith("dashboard.css"));
+const rules = [...sheet.cssRules].flatMap((rule) => (rule.media ? [...rule.cssRules] : rule));
+const selectors = rules.map((rule) => rule.selectorText);
+const shapes = [...document.querySelectorAll("#picture svg *, #map svg *")];
+return selectors.filter((selector) => !/^(\\*|#map)/.test(selector) && shapes.some((shape) => shape.matches(selector)));
+"""
+RECORD_COMMANDS = """
+const original = fetch;
+window.posted = [];
+window.fetch = (path, options) => (options.method === "POST" && posted.push(path), original(path, options));
+"""
 LINE_SHAPE = """
 const [shaft, sign] = arguments[0].querySelectorAll("path");
 return {
@@ -78,7 +93,7 @@ def timeline(size: int) -> str:
 
 
 class FakeCluster:
-    """A control API that serves `status` and `violation`, and has only the commands `heal`, `put` and `get`."""
+    """A control API that serves `status` and `violation`, and has only a few commands, which change nothing."""
 
     def __init__(self, size: int) -> None:
         self.names = list(plan(size).nodes)
@@ -94,6 +109,7 @@ class FakeCluster:
             "disagreements": [],
             "waiting": [],
             "workloads": ["mixed", "keys"],
+            "why_no_workloads": None,
             "link_labels": {},
             "groups": [],
             "prometheus": "http://127.0.0.1",
@@ -103,7 +119,7 @@ class FakeCluster:
             "folder": "runs/1",
         }
         self.violation: CheckResult | None = None
-        self.put_may_fail = threading.Event()
+        self.may_fail = threading.Event()
         picture = timeline(size)
         routes = Blueprint("cluster", __name__)
         routes.add_url_rule("/poll", "poll", lambda: self.status)
@@ -112,13 +128,18 @@ class FakeCluster:
         commands: dict[str, CommandHandler] = {
             "heal": (dict, lambda _: {"warnings": [LONG_TEXT]}),
             "put": (dict, self.put),
+            "inject": (dict, self.inject),
             "get": (dict, lambda _: {"node": "n2", "value": "7", "warnings": []}),
         }
         self.server = ControlServer(control_app("token", commands, routes))
 
     def put(self, _: object) -> dict[str, Any]:
-        self.put_may_fail.wait(30)
+        self.may_fail.wait(30)
         raise ValueError("n1 did not respond")
+
+    def inject(self, _: object) -> dict[str, Any]:
+        self.may_fail.wait(30)
+        raise ValueError("n1 is down")
 
     def isolate(self, *nodes: str) -> None:
         pairs = itertools.permutations(self.names, 2)
@@ -137,6 +158,7 @@ def fake(size: int, browser: Chrome) -> Iterator[FakeCluster]:
     cluster = FakeCluster(size)
     yield cluster
     logged = errors(browser)
+    cluster.may_fail.set()
     cluster.server.stop()
     assert logged == []
 
@@ -240,7 +262,7 @@ def test_a_narrow_screen_shows_terms_and_disagreements(
     assert browser.execute_script("return document.documentElement.scrollWidth") <= screen[0]
 
 
-@pytest.mark.parametrize(("size", "screen"), [(3, LAPTOP), (3, (630, 700)), (3, PHONE)])
+@pytest.mark.parametrize(("size", "screen"), [(3, LAPTOP), (3, (630, 700)), (3, SMALL_PHONE)])
 def test_a_held_node_has_its_whole_label_and_cannot_be_resumed(
     fake: FakeCluster, browser: Chrome, screen: tuple[int, int]
 ) -> None:
@@ -284,10 +306,12 @@ def test_the_error_of_dead_clients_replaces_the_good_news(fake: FakeCluster, bro
 @pytest.mark.parametrize("size", [3])
 @pytest.mark.parametrize("workloads", [["keys", "register"], []])
 def test_the_menu_has_the_workloads_of_the_system(fake: FakeCluster, browser: Chrome, workloads: list[str]) -> None:
-    fake.status["workloads"] = workloads
+    why = "" if workloads else "the test chooses its workload"
+    fake.status.update(workloads=workloads, why_no_workloads=why or None)
     page = fake.open(browser)
     assert page.find("#workload select").text.split() == workloads
     assert page.find("#workload button").is_enabled() == bool(workloads)
+    assert page.find("#no-workloads").text == why
 
 
 @pytest.mark.parametrize("size", [3])
@@ -296,7 +320,7 @@ def test_a_late_error_does_not_replace_a_newer_response(fake: FakeCluster, brows
     page.find("#request [value=put]").click()
     page.find("#request [value=get]").click()
     page.until(lambda: page.find("#request output").text == "n2 returned 7", "the read returns")
-    fake.put_may_fail.set()
+    fake.may_fail.set()
     page.until(lambda: errors(browser), "the write fails")
     fake.status["leader"] = None
     page.until(lambda: browser.title.startswith("no node leads"), "the page has handled later responses")
@@ -328,3 +352,112 @@ def test_timeline_keeps_the_keyboard_focus_when_it_is_redrawn(fake: FakeCluster,
     browser.execute_script("window.drawn = document.querySelector('#picture svg.chart'); drawn.focus()")
     page.until(lambda: browser.execute_script("return !drawn.isConnected"), "the timeline is redrawn")
     assert browser.execute_script("return document.activeElement.matches('#picture svg.chart')")
+
+
+@pytest.mark.parametrize(("size", "screen"), [(3, LAPTOP), (3, PHONE)])
+def test_the_page_names_the_current_test(fake: FakeCluster, browser: Chrome, screen: tuple[int, int]) -> None:
+    file = "tests/" + "a_long_folder/" * 10 + "test_it.py"
+    fake.status["test"] = f"{file}::test_first"
+    page = fake.open(browser, screen)
+    before = browser.execute_script(BOXES)
+    fake.status["test"] = f"{file}::test_second[a::b]"
+    page.until(lambda: visible_texts(page, "#test b") == ["test_second[a::b]"], "the page shows the next test")
+    assert not browser.execute_script(IS_CUT_OFF, page.find("#test b"))
+    assert browser.execute_script(BOXES) == before
+
+
+@pytest.mark.parametrize("size", [3])
+def test_the_layout_does_not_style_the_drawings(fake: FakeCluster, browser: Chrome) -> None:
+    page = fake.open(browser, TABLET)
+    page.find("#picture [value=latency]").click()
+    heights = [column.size["height"] for column in browser.find_elements("css selector", "#picture .column")]
+    assert heights
+    assert all(heights)
+    assert browser.execute_script(LAYOUT_RULES_IN_DRAWINGS) == []
+
+
+@pytest.mark.parametrize("size", [3])
+def test_a_small_phone_shows_whole_roles_and_indexes(fake: FakeCluster, browser: Chrome) -> None:
+    _, second, third = fake.status["nodes"]
+    second.update(role="PreCandidate", commit_index=123_457, applied_index=123_456)
+    third.update(role=None, is_restarting=True)
+    page = fake.open(browser, SMALL_PHONE)
+    assert visible_texts(page, "#nodes .state") == ["Leader", "PreCandidate", "no response, restarting"]
+    assert page.find("#nodes .state").size == page.find('[data-node="n2"] .state').size, "a role has two lines"
+    assert page.find('#nodes [data-node="n2"] td:nth-of-type(4)').text == "123456"
+    cells = browser.find_elements("css selector", "#nodes :is(.state, th, td:not(:has(.state)))")
+    assert [cell.text for cell in cells if browser.execute_script(IS_CUT_OFF, cell)] == []
+    assert browser.execute_script("return document.documentElement.scrollWidth") <= SMALL_PHONE[0]
+
+
+@pytest.mark.parametrize("size", [7])
+def test_slow_commands_do_not_block_the_status(fake: FakeCluster, browser: Chrome) -> None:
+    page = fake.open(browser)
+    browser.execute_script(RECORD_COMMANDS)
+    for _ in range(7):
+        page.find("#request [value=put]").send_keys("\n")
+    assert page.find("#request output").text == "not sent: only 3 requests can wait for a response at once"
+    for name in fake.names:
+        page.find(f'[aria-label="kill {name}"]').click()
+    assert browser.execute_script("return posted") == ["/put"] * 3 + ["/inject"]
+    fake.status["leader"] = None
+    page.until(lambda: browser.title.startswith("no node leads"), "the page still gets the status")
+
+    fake.may_fail.set()
+    page.settle()
+    assert browser.execute_script("return posted") == ["/put"] * 3 + ["/inject"] * 7
+    page.until(lambda: page.find("#request output").text == "n1 did not respond", "the last write fails")
+    page.find("#request [value=get]").click()
+    page.until(lambda: page.find("#request output").text == "n2 returned 7", "requests are sent again")
+    assert all("400" in error for error in errors(browser))
+
+
+@pytest.mark.parametrize("size", [3])
+def test_an_error_about_a_node_lasts_until_that_node_changes(fake: FakeCluster, browser: Chrome) -> None:
+    first, second, _ = fake.status["nodes"]
+    fake.may_fail.set()
+    page = fake.open(browser)
+    page.find('[aria-label="kill n1"]').click()
+    page.settle()
+    second.update(state="paused")
+    page.until(lambda: browser.find_elements("css selector", '[aria-label="resume n2"]'), "another node changes")
+    assert page.find("#message").text == "n1 is down"
+    first.update(pid=1234)
+    page.until(lambda: page.find("#message").text == "", "the error is gone")
+    assert all("400" in error for error in errors(browser))
+
+
+@pytest.mark.parametrize("size", [3])
+def test_a_held_enter_is_one_click(fake: FakeCluster, browser: Chrome) -> None:
+    def press_enter(*, is_repeat: bool) -> None:
+        key = {"type": "keyDown", "key": "Enter", "text": "\r", "windowsVirtualKeyCode": 13, "autoRepeat": is_repeat}
+        browser.execute_cdp_cmd("Input.dispatchKeyEvent", key)
+        page.settle()
+
+    fake.may_fail.set()
+    page = fake.open(browser)
+    browser.execute_script(RECORD_COMMANDS)
+    for control in ('[aria-label="pause n1"]', "#request [name=key]"):
+        browser.execute_script("arguments[0].focus()", page.find(control))
+        for is_repeat in (False, True, True, False):
+            press_enter(is_repeat=is_repeat)
+    assert browser.execute_script("return posted") == ["/inject"] * 2 + ["/put"] * 2
+    page.until(lambda: page.find("#request output").text == "n1 did not respond", "the last write fails")
+    assert all("400" in error for error in errors(browser))
+
+
+@pytest.mark.parametrize("size", [3])
+def test_tab_stays_in_the_open_box_of_faults(fake: FakeCluster, browser: Chrome) -> None:
+    from selenium.webdriver import Keys
+
+    def focused_after(*keys: str) -> WebElement:
+        browser.switch_to.active_element.send_keys(*keys)
+        return browser.switch_to.active_element
+
+    page = fake.open(browser, PHONE)
+    page.find("#more").send_keys("\n")
+    controls = browser.find_elements("css selector", "#link-faults :is(button, input, select)")
+    assert [focused_after(Keys.TAB) for _ in range(len(controls) + 1)] == [*controls, controls[0]]
+    assert focused_after(Keys.SHIFT, Keys.TAB) == controls[-1]
+    assert focused_after(Keys.ESCAPE) == page.find("#more")
+    assert focused_after(Keys.TAB) == page.find("#request [name=key]")

@@ -149,6 +149,8 @@ def test_it(cluster):
     await_hold(terminal, test)
     old = (terminal.folder / "old").read_text()
     page = Page(browser, find(only_name(terminal)).page())
+    assert page.find("#test b").text == "test_it"
+    assert "the test chooses its workload" in page.find("#no-workloads").text
     page.until(lambda: f"but {old} names no leader" in page.find("#views").text, "the old leader steps down")
     page.until(lambda: browser.find_elements("css selector", "#picture svg"), "the page shows the timeline")
     page.until(lambda: "Leader" not in last_role(old), "the lane of the old leader shows that")

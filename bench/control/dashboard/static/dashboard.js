@@ -8,6 +8,11 @@ let token = location.hash.slice(1);
 const POLL_MS = 250, PICTURE_MS = 1000, CHECK_MS = 1000, MAX_LOG_ENTRIES = 300;
 const SILENCE_MS = 2000, POLL_TIMEOUT_MS = 30_000, DOUBLE_CLICK_MS = 500;
 const UNAUTHORIZED = 401;
+/**
+ * A browser opens six connections to a server. Slow commands must leave some to the polls, and requests to a paused
+ * node must leave one to the command that resumes it.
+ */
+const MAX_PENDING_COMMANDS = 4, MAX_PENDING_REQUESTS = 3;
 const $ = (selector, inside = document) => inside.querySelector(selector);
 const create = (name, properties) => Object.assign(document.createElement(name), properties);
 const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
@@ -37,13 +42,26 @@ async function request(path, options = {}) {
 }
 
 let ended = false, commandsSent = 0;
+const pendingCommands = new Set();
+
+/** Post a command as soon as a connection is free for it, and return its result. */
+async function post(name, args) {
+  while (pendingCommands.size >= MAX_PENDING_COMMANDS) await Promise.race(pendingCommands).catch(() => {});
+  const result = request(`/${name}`, { method: "POST", body: JSON.stringify(args) }).then((response) => response.json());
+  pendingCommands.add(result);
+  try {
+    return await result;
+  } finally {
+    pendingCommands.delete(result);
+  }
+}
 
 /** Send a command and return its result. On failure, show the error and return null. */
 async function command(name, args = {}, showError = showMessage) {
   if (ended) return null;
   const number = (commandsSent += 1);
   try {
-    const response = await (await request(`/${name}`, { method: "POST", body: JSON.stringify(args) })).json();
+    const response = await post(name, args);
     const warnings = response.warnings.join("; ");
     if (!ended && (warnings || number === commandsSent)) showMessage(warnings);
     return response;
@@ -80,6 +98,7 @@ function roles(row) {
 
 /** Return the row's faults, with a debugger's hold first. The status has it last. */
 const faultsOf = ({ faults, is_held }) => (is_held ? [faults.at(-1), ...faults.slice(0, -1)] : faults);
+const describe = (states, row) => [...states, ...(row.is_restarting ? ["restarting"] : []), ...faultsOf(row)].join(", ");
 
 /** Render a new cluster status. */
 function show(newer) {
@@ -89,6 +108,7 @@ function show(newer) {
   if (workload && workload !== earlier?.clients.workload) $("#workload select").value = workload;
   if ($("#matrix tbody").rows.length !== endpoints().length) buildEndpoints();
   showHeadline(headline());
+  if (cluster.test) showTest(cluster.test);
   showActivity(cluster.clients);
   showAlerts(cluster);
   writeList($("#views"), cluster.disagreements.map(({ words, for_s }) => `For ${for_s} s, ${words}`));
@@ -103,6 +123,13 @@ function show(newer) {
 function showHeadline(text) {
   writeLine($("#leader"), text);
   document.title = `${text} · ${cluster?.test ?? "Raft bench"}`;
+}
+
+function showTest(id) {
+  const nameStart = id.includes("::") ? id.indexOf("::") + 2 : 0;
+  write($("#test span"), id.slice(0, nameStart));
+  write($("#test b"), id.slice(nameStart));
+  $("#test").title = id;
 }
 
 /** Say who leads. Without terms, nothing tells which of several leaders is the current one. */
@@ -125,6 +152,7 @@ function build() {
   }
   $("#workload select").append(...cluster.workloads.map((name) => new Option(name)));
   for (const control of $("#workload").elements) control.disabled = !cluster.workloads.length;
+  write($("#no-workloads"), cluster.why_no_workloads ?? "");
   document.documentElement.style.setProperty("--nodes", names().length);
   $("#heal").disabled = false;
   $("#controls").inert = false;
@@ -192,7 +220,7 @@ function showNode(row, index) {
   tr.className = nodeClass(row);
   const [name, , ...numbers] = tr.cells;
   writeLine(name, row.node);
-  writeLine($(".state", tr), [...roles(row), ...faultsOf(row)].join(", "));
+  writeLine($(".state", tr), describe(roles(row), row));
   [row.term, row.commit_index, row.applied_index].forEach((value, index) => writeLine(numbers[index], String(value ?? "–")));
   showButtons(tr, row);
 }
@@ -202,7 +230,7 @@ function showApplication(row, index) {
   const state = row.exit_code === null ? row.state : `down, exit status ${row.exit_code}`;
   tr.dataset.node = row.name;
   writeLine(tr.cells[0], row.name);
-  writeLine(tr.cells[1], [...(row.is_held ? [] : [state]), ...faultsOf(row)].join(", "));
+  writeLine(tr.cells[1], describe(row.is_held ? [] : [state], row));
   showButtons(tr, row);
 }
 
@@ -301,14 +329,34 @@ const LINK_FAULTS = {
   delay: { label: "200ms", fault: { fault: "Delay", latency_ms: 200 } },
   bandwidth: { label: "16K", fault: { fault: "Bandwidth", rate_kib_s: 16 } },
 };
-const PROGRAM_ACTIONS = {
-  isolate: (node) => command("cut", { fault: { fault: "Cut", sources: [node] } }),
-  rejoin: (node) => command("rejoin", { node }),
-  kill: (node) => command("inject", { fault: { fault: "Kill", node } }),
-  restart: (node) => command("restart", { nodes: [node], only_if_down: true }),
-  pause: (node) => command("inject", { fault: { fault: "Pause", node } }),
-  resume: (node) => command("resume", { nodes: [node] }),
+/** The command and the arguments for each button of a node or application. */
+const PROGRAM_COMMANDS = {
+  isolate: (node) => ["cut", { fault: { fault: "Cut", sources: [node] } }],
+  rejoin: (node) => ["rejoin", { node }],
+  kill: (node) => ["inject", { fault: { fault: "Kill", node } }],
+  restart: (node) => ["restart", { nodes: [node], only_if_down: true }],
+  pause: (node) => ["inject", { fault: { fault: "Pause", node } }],
+  resume: (node) => ["resume", { nodes: [node] }],
 };
+
+function clickProgram(button) {
+  const { node } = button.closest("tr").dataset;
+  return command(...PROGRAM_COMMANDS[button.textContent](node), (error) => showUntilChange(error, node));
+}
+
+/** Show an error about a node or application until that starts, stops, pauses or resumes. */
+async function showUntilChange(error, name) {
+  const isShown = () => $("#message").textContent === error;
+  const processOf = () => {
+    const { state, pid } = [...cluster.nodes, ...cluster.applications].find((row) => (row.node ?? row.name) === name);
+    return `${state} ${pid}`;
+  };
+  showMessage(error);
+  await nextStatus();
+  const process = processOf();
+  while (isShown() && processOf() === process) await nextStatus();
+  if (isShown()) showMessage("");
+}
 
 /**
  * Call `act`, unless the control is still busy with an earlier use.
@@ -351,16 +399,22 @@ function partition({ groups }) {
 /** The last clause of an error, if it names an option of the command line. */
 const ADVICE_ON_OPTIONS = /;[^;]* --\w[^;]*$/;
 
-let requestsSent = 0;
+let requestsSent = 0, pendingRequests = 0;
 
 /** Send a Put or a Get. Only the latest request shows its response. */
 async function sendRequest({ key, value, node }, action) {
+  if (pendingRequests >= MAX_PENDING_REQUESTS) {
+    writeLine($("#request output"), `not sent: only ${MAX_PENDING_REQUESTS} requests can wait for a response at once`);
+    return;
+  }
   const number = (requestsSent += 1);
   const showResponse = (text) => number === requestsSent && writeLine($("#request output"), text);
   showResponse("waiting for the response");
   const details = action === "put" ? { value } : { freshness: "linearizable" };
   const showError = (text) => showResponse(text.replace(ADVICE_ON_OPTIONS, ""));
+  pendingRequests += 1;
   const response = await command(action, { key, node: node || null, ...details }, showError);
+  pendingRequests -= 1;
   if (!response) return;
   showResponse(action === "put" ? `${response.node} acknowledged ${value}` : `${response.node} returned ${response.value}`);
 }
@@ -375,9 +429,22 @@ function onSubmit(selector, act) {
   });
 }
 
+/** Keep the focus within an open popover, which covers other controls. Escape and its Close button leave it. */
+function tabWithinPopover(event) {
+  const controls = [...document.querySelectorAll(":popover-open :is(button, input, select)")];
+  if (!controls.length) return;
+  if (event.shiftKey) controls.reverse();
+  event.preventDefault();
+  controls[(controls.indexOf(document.activeElement) + 1) % controls.length].focus();
+}
+
+addEventListener("keydown", (event) => {
+  if (event.key === "Enter" && event.repeat) event.preventDefault(); // A held key is one click.
+  if (event.key === "Tab") tabWithinPopover(event);
+});
 onClick("#map", "[data-from]", clickLine);
 onClick("#matrix", "button", clickCell);
-onClick("#nodes", "button", (button) => PROGRAM_ACTIONS[button.textContent](button.closest("tr").dataset.node));
+onClick("#nodes", "button", clickProgram);
 $("#heal").addEventListener("click", () => command("heal"));
 $("#stop-workload").addEventListener("click", () => command("workload"));
 $("#source").addEventListener("change", filterLog);

@@ -318,6 +318,22 @@ def test_only_the_command_line_restarts_a_running_node() -> None:
     assert recorded(cluster) == [steps.Restart("n1")] * 2
 
 
+def test_the_page_leaves_a_restart_to_the_command_that_began_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    commands, cluster = simulated_commands()
+    send(commands, "inject", fault=Kill("n1"))
+    restart = cluster.restart
+
+    def restart_after_other_commands(nodes: tuple[str, ...], **options: Any) -> None:
+        send(commands, "restart", nodes=nodes, only_if_down=True)
+        with pytest.raises(UserError, match="another command is restarting it"):
+            send(commands, "restart", nodes=nodes)
+        restart(nodes, **options)
+
+    monkeypatch.setattr(cluster, "restart", restart_after_other_commands)
+    send(commands, "restart", nodes=["n1"])
+    assert recorded(cluster) == [steps.Inject(Kill("n1")), steps.Restart("n1")]
+
+
 N1_TO_N2, N2_TO_N1 = Link("n1", "n2"), Link("n2", "n1")
 
 
