@@ -184,6 +184,13 @@ def faults_that_hit(evidence: Evidence) -> set[str]:
     return {record.fault.kind for record, hits in evidence.derive(_hits) if not hits.missed}
 
 
+def faults_that_missed(evidence: Evidence) -> list[Fault]:
+    """Return the faults that began, and have ended without any effect."""
+    ended = {end.number for end in evidence.records(FaultEnded)}
+    missed = (record for record, hits in evidence.derive(_hits) if hits.missed and hits.is_counted)
+    return [record.fault for record in missed if isinstance(record, FaultBegan) and record.number in ended]
+
+
 def coverage_of(evidence: Evidence, results: Sequence[CheckResult] = ()) -> Coverage:
     """Count the run's faults, rounds and operations. An operator's request counts as a fault.
 

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from bench.checkers.fault_coverage import coverage_of
+from bench.checkers.fault_coverage import coverage_of, faults_that_missed, some_fault_hit
 from bench.cluster.round_engine.modifiers import MODIFIERS
 from bench.core.case import PROFILES, Case, Rounds, Settings
 from bench.core.schedule import Schedule
@@ -33,6 +33,10 @@ INCOMPLETE = "Another client, such as curl, also sent requests. Those that the b
 MAY_FAIL = (
     "The test allows that, because a correct system may refuse a request. If one must succeed, assert its `ok`, "
     "or wait for it with `cluster.put(key, value, among=nodes)`."
+)
+NO_EFFECT = (
+    "A fault that has no effect makes the test inconclusive, so pytest skips it. "
+    "Delete that fault from the test, or keep it active until traffic meets it."
 )
 WITH_APPLICATIONS = (
     "An application gets the environment of pytest; pass what else it needs as `env`. "
@@ -61,7 +65,7 @@ class GeneratedTest(NamedTuple):
 
     source: str
     warnings: tuple[str, ...]
-    """Why the test may pass although the user saw something wrong. Its docstring has them too."""
+    """Why the test may pass or be skipped although the user saw something wrong. Its docstring has them too."""
     hint: str = ""
     """The next command, if the test alone cannot confirm a fix."""
 
@@ -115,12 +119,13 @@ def as_test(run: StoredRun | None, file: Path) -> GeneratedTest:
         manifest.kind is RunKind.UP and not case.applications and any(run.evidence().records(UnrecordedRequest))
     )
     warnings = [INCOMPLETE] if is_incomplete else []
-    if case.violation or isinstance(case.body, Schedule):
-        return _test_of_case(case, file, manifest, *warnings)
-    results = run.results() if manifest.verdict else checking.recheck(run)
-    found = results.all if results else ()
+    found: Sequence[CheckResult] = ()
+    if not (case.violation or isinstance(case.body, Schedule)):
+        results = run.results() if manifest.verdict else checking.recheck(run)
+        found = results.all if results else ()
     if violation := first_violation(found):
         case = case.with_violation(stored_violation(violation, coverage_of(run.evidence())))
+    warnings += _why_it_may_be_skipped(case, run)
     if case.violation or not isinstance(case.body, Steps):
         return _test_of_case(case, file, manifest, *warnings)
     about = [f"Recorded interactively on {system_of(manifest) or BUNDLED}, on {manifest.began:%Y-%m-%d}."]
@@ -222,6 +227,18 @@ def _why_it_may_pass(steps: Sequence[Step], results: Sequence[CheckResult]) -> l
     if unserved:
         warnings.append(f"{counted(len(unserved), 'request')} failed during the recording. {MAY_FAIL}")
     return warnings
+
+
+def _why_it_may_be_skipped(case: Case, run: StoredRun) -> list[str]:
+    """Return a warning that names the recorded faults without an effect, if those would make the test inconclusive."""
+    if case.found or not isinstance(case.body, Steps):
+        return []
+    evidence = run.evidence()
+    missed = dict.fromkeys(fault.phrase for fault in faults_that_missed(evidence))
+    is_tolerated = case.violation and some_fault_hit(evidence).verdict is Verdict.VALID  # The check of `run_steps`.
+    if not missed or is_tolerated:
+        return []
+    return [f"This had no effect during the recording: {'; '.join(missed)}. {NO_EFFECT}"]
 
 
 def _from_working_folder(step: Step) -> Step:

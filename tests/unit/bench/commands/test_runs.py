@@ -18,7 +18,7 @@ from bench.commands.main import cli
 from bench.core.case import Case
 from bench.core.evidence import Evidence
 from bench.core.steps import Steps, Wait
-from bench.core.timeline import Killed
+from bench.core.timeline import FaultBegan, FaultEnded, Killed
 from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.core.violation import FailureSignature, StoredViolation
 from bench.runs import store
@@ -27,6 +27,9 @@ from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import CheckResults
 from bench.scenarios import test_basics
 from bench.verdicts.table import BUILT_IN
+from faults.kinds import Cut
+from faults.kinds.mechanisms import Hits
+from faults.links import Link
 from tests.plans import plan
 from tests.runs import run_test
 
@@ -242,6 +245,34 @@ def test_a_generated_test_names_the_bundled_node(runs: Path) -> None:
     with start_up_run(runs) as recording:
         (recording.folder / store.CASE).write_bytes(Case(body=Steps(steps=(Wait(1),))).to_json())
         assert "Recorded interactively on the bundled node, on " in bench("show", "last", "--as-test").output
+
+
+@pytest.mark.parametrize(
+    ("packets", "has_violation", "named"),
+    [
+        ([0, 0], False, ["n2", "n3"]),
+        ([5, 0], False, ["n3"]),
+        ([5, 5], False, []),
+        ([5, None], False, []),
+        ([0, 0], True, ["n2", "n3"]),
+        ([5, 0], True, []),
+    ],
+)
+def test_a_generated_test_names_the_idle_faults_that_would_skip_it(
+    runs: Path, packets: list[int | None], has_violation: bool, named: list[str]
+) -> None:
+    """None stands for a cut that is still active, whose packets are not counted yet."""
+    violation = StoredViolation(verdict="OUTAGE", signature=FailureSignature("no writes")) if has_violation else None
+    with start_up_run(runs) as recording:
+        (recording.folder / store.CASE).write_bytes(Case(violation=violation, body=Steps(steps=(Wait(1),))).to_json())
+        for number, amount in enumerate(packets):
+            links = (Link("n1", f"n{number + 2}"),)
+            recording.add_to_timeline(FaultBegan(0.0, number, Cut(links=links), links))
+            if amount is not None:
+                recording.add_to_timeline(FaultEnded(0.0, number, links, Hits(amount, "packet")))
+        shown = bench("show", "last", "--as-test")
+    assert re.findall(r"n1->(n\d) are cut", shown.stderr) == named
+    assert ("had no effect" in shown.stdout) == bool(named)
 
 
 def test_the_test_of_a_finding_has_its_seed_and_the_attempts_that_its_rate_needs(runs: Path) -> None:
