@@ -54,6 +54,9 @@ const observer = new IntersectionObserver((entries) => {
 document.querySelectorAll(selector).forEach((element) => observer.observe(element));
 """
 IS_CUT_OFF = "const [e] = arguments; return e.scrollWidth > e.clientWidth || e.scrollHeight > e.clientHeight"
+COLUMN_HEIGHTS = """
+return [...document.querySelectorAll("#picture .column")].map((column) => column.getBoundingClientRect().height);
+"""
 LAYOUT_RULES_IN_DRAWINGS = """
 const sheet = [...document.styleSheets].find(({ href }) => href.endsWith("dashboard.css"));
 const rules = [...sheet.cssRules].flatMap((rule) => (rule.media ? [...rule.cssRules] : rule));
@@ -370,7 +373,7 @@ def test_the_page_names_the_current_test(fake: FakeCluster, browser: Chrome, scr
 def test_the_layout_does_not_style_the_drawings(fake: FakeCluster, browser: Chrome) -> None:
     page = fake.open(browser, TABLET)
     page.find("#picture [value=latency]").click()
-    heights = [column.size["height"] for column in browser.find_elements("css selector", "#picture .column")]
+    heights = browser.execute_script(COLUMN_HEIGHTS)
     assert heights
     assert all(heights)
     assert browser.execute_script(LAYOUT_RULES_IN_DRAWINGS) == []
