@@ -7,6 +7,7 @@ evidence. `bench.core.verdict.Verdict` lists the results.
 * `core`: operations, cases, evidence and verdicts. Start reading here.
 * `checkers`: pure functions from evidence to check results.
 * `workloads`: the requests that clients send.
+* `verdicts`: the checks that a run gets, and the rules that revise their results.
 * `cluster`: the `Cluster` API, fault injection, the recovery phase and the round engine.
 * `systems`: adapters for the systems under test, and the shipped system configs.
 * `backends`: live clusters of real processes, and simulated clusters in virtual time.

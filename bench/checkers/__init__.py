@@ -11,24 +11,19 @@ Safety (INVALID):
 
 Liveness (OUTAGE) and crashes (CRASH):
 
-* `liveness`: a healthy majority serves requests, and the cluster recovers from its faults. `majorities` and `service`
-  say when that is due, and `client_links` when a fault on a client's link excuses it.
-* `views`: the nodes of a healthy cluster agree on its members and its leader.
-* `operators`: leadership transfers and membership changes succeed in an idle, healthy cluster.
-* `followers`: whether a follower refuses a request by design.
-* `crashes`, `logs`: no node exits by itself, hangs during shutdown, or logs a panic.
+* `outages`: the cluster serves whenever it must. `majorities` says when a majority was healthy.
+* `crashes`, `logs`, `python_tracebacks`: no node exits by itself, hangs during shutdown, or logs a panic.
 * `waivers`: the reasons to tolerate a crash or an outage, such as an injected disk error.
 
 Confidence in a verdict:
 
-* `availability`, `fault_coverage`: enough operations succeeded, the faults had an effect, and the bench did not fail.
+* `fault_coverage`: the faults had an effect, and the bench did not fail.
 * `client_errors`, `unrecorded`: whether a client error or another client's writes may explain a violation.
-* `unproven_outages`: no fault ended while a majority had been serving nothing for seconds.
 * `certainty`: whether a violation in an unfinished run is final.
 
 Diagnosis:
 
-* `notes`: the events around a violation. `outage_messages` has the responses and the advice for an outage.
+* `notes`: the events around a violation.
 * `suspects`: the state of the nodes that served it, and its failure signature.
 * `preconditions`: the events that another run needs to reproduce it.
 

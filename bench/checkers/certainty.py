@@ -5,8 +5,8 @@ from dataclasses import replace
 
 import msgspec
 
-from bench.checkers import liveness, views
 from bench.checkers.notes import recent_window_s
+from bench.checkers.outages import liveness, views
 from bench.core.analysis.membership import Membership
 from bench.core.evidence import Evidence
 from bench.core.operations import Outcome, Response

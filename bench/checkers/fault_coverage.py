@@ -6,8 +6,8 @@ from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
-from bench.checkers.availability import WriteGap, write_gaps
 from bench.checkers.majorities import majorities
+from bench.checkers.outages.availability import WriteGap, write_gaps
 from bench.core.analysis.periods import Period, awake_between, fault_periods, periods_of
 from bench.core.coverage import Coverage, RoundResult, unmet_preconditions
 from bench.core.evidence import Evidence

@@ -6,7 +6,7 @@ The recovery phase uses one workload. Without final reads of the others, their c
 import itertools
 from collections.abc import Sequence
 
-from bench.checkers.liveness import recovery_deadline_s
+from bench.checkers.outages.liveness import recovery_deadline_s
 from bench.cluster.backend.protocol import RETRY_RATE, Backend
 from bench.cluster.recovery.attempt import RecoveryAttempt
 from bench.cluster.recovery.phase import RecoveryPhase

@@ -69,7 +69,7 @@ GROUPS = {
     "Runs": {
         "runs": ("runs", "List or prune stored runs."),
         "show": ("runs", "Show a run, in the terminal, in a browser or as a test."),
-        "check": ("check", "Check a running cluster, a stored run or a Jepsen history."),
+        "check": ("check.command", "Check a running cluster, a stored run or a Jepsen history."),
     },
 }
 """For each command, its module in `bench.commands` and its line in the help."""

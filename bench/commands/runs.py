@@ -12,9 +12,10 @@ from rich.table import Table
 from bench import PROGRAM
 from bench.commands.common.options import refuse
 from bench.core.verdict import Verdict
-from bench.report import drawing, generated_test, page, terminal
+from bench.report import generated_test, page, terminal
 from bench.report.console import VERDICT_COLOURS, console, print_lines
-from bench.report.export import ISSUE, SUSPECTS_OPTION, export
+from bench.report.export.assembly import ISSUE, SUSPECTS_OPTION, export
+from bench.report.timeline import drawing
 from bench.runs import store
 from bench.runs.folders import runs_path
 from bench.runs.outcomes import INTERRUPTED

@@ -20,9 +20,9 @@ from bench.pytest_plugin.options import OPTIONS
 from bench.replays.failed_test import Command
 from bench.report import terminal
 from bench.report.brief import brief
-from bench.report.log_excerpts import application_excerpts
+from bench.report.logs.excerpts import application_excerpts
+from bench.report.logs.stored import read_log
 from bench.report.run_view import RunView
-from bench.report.stored_log import read_log
 from bench.runs.manifest import RunKind
 from bench.runs.result import Run
 from bench.verdicts.checklist import EXCLUDED_REPLICA, NO_LOCAL_READS

@@ -18,11 +18,11 @@ from bench.core.timeline import FaultBegan, RoundEnded, Started
 from bench.core.verdict import CheckResult, Verdict, signature
 from bench.report import terminal
 from bench.report.causes import Explanation
-from bench.report.link_lanes import link_clues
-from bench.report.log_excerpts import LINES, application_excerpts, error_excerpt, node_excerpt
+from bench.report.logs.excerpts import LINES, application_excerpts, error_excerpt, node_excerpt
+from bench.report.logs.stored import read_log
 from bench.report.run_view import RunView
 from bench.report.stacks import MAX_STACKS, stuck_nodes
-from bench.report.stored_log import read_log
+from bench.report.timeline.link_lanes import link_clues
 from bench.runs import store
 from bench.runs.checking import CRASHED, OUTCOME
 from bench.runs.outcomes import STOPPED, TIME_LIMIT

@@ -17,9 +17,9 @@ from bench.core.evidence import Evidence, LogLine
 from bench.core.timeline import StacksDumped
 from bench.core.verdict import CheckResult, Verdict
 from bench.core.violation import Causes
-from bench.report import panics
-from bench.report.log_patterns import ERROR, LOST_PEER, pattern_of
-from bench.report.stored_log import read_log
+from bench.report.logs import panics
+from bench.report.logs.patterns import ERROR, LOST_PEER, pattern_of
+from bench.report.logs.stored import read_log
 from bench.runs.result import Run
 
 MAX_MEMBERS = 12

@@ -30,16 +30,16 @@ from bench.core.verdict import (
     signature,
 )
 from bench.report import terminal
-from bench.report.chart import MAX_NAMED_FAULTS
-from bench.report.drawing import svg
-from bench.report.fault_bars import FaultSummary, faults_before
-from bench.report.link_lanes import link_clues
-from bench.report.log_excerpts import application_excerpts, error_excerpt, node_excerpt
-from bench.report.log_panel import log_panel
+from bench.report.logs.excerpts import application_excerpts, error_excerpt, node_excerpt
 from bench.report.reproduce_pane import reproduce_pane
 from bench.report.run_view import RunView, view_of, violation_address
-from bench.report.shapes import Chart
 from bench.report.stacks import stuck_nodes
+from bench.report.timeline.chart import MAX_NAMED_FAULTS
+from bench.report.timeline.drawing import svg
+from bench.report.timeline.fault_bars import FaultSummary, faults_before
+from bench.report.timeline.link_lanes import link_clues
+from bench.report.timeline.log_panel import log_panel
+from bench.report.timeline.shapes import Chart
 from bench.runs import store
 from bench.runs.private_files import write_atomically
 from bench.runs.store import StoredRun

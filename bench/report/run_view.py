@@ -13,9 +13,9 @@ from bench.core.steps import Steps
 from bench.core.verdict import CheckResult, Verdict, by_precedence, distinct_violations, first_violation, signature
 from bench.replays.violations import find_in
 from bench.report.causes import Explanation, explain
-from bench.report.chart import chart_of
-from bench.report.shapes import Chart
-from bench.report.stored_log import read_log
+from bench.report.logs.stored import read_log
+from bench.report.timeline.chart import chart_of
+from bench.report.timeline.shapes import Chart
 from bench.runs.manifest import RunKind
 from bench.runs.store import StoredRun
 

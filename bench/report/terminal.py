@@ -8,10 +8,10 @@ from dataclasses import replace
 from pathlib import Path
 
 from bench import FUZZER, PROGRAM, option_name
-from bench.checkers import views
 from bench.checkers.fault_coverage import REAL_PARTITIONS
-from bench.checkers.followers import followers_serve
 from bench.checkers.logs import VOLATILE
+from bench.checkers.outages import views
+from bench.checkers.outages.followers import followers_serve
 from bench.checkers.waivers import LAST_ERROR
 from bench.core.analysis.membership import Membership
 from bench.core.analysis.periods import active_faults, down_periods, fault_periods
@@ -36,9 +36,9 @@ from bench.core.verdict import (
 )
 from bench.replays.failed_test import parse_command, replay_arguments
 from bench.report.causes import black_box_causes
-from bench.report.link_lanes import link_clues
-from bench.report.log_excerpts import log_excerpts
+from bench.report.logs.excerpts import log_excerpts
 from bench.report.stacks import MAX_STACKS, stuck_nodes
+from bench.report.timeline.link_lanes import link_clues
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.specs import LEFT_OUT
 from bench.runs.store import CASE, RunState, StoredRun

@@ -5,6 +5,5 @@
 * `store`, `manifest`, `folders`: its folder on disk. `private_files` protects its files that have a secret.
 * `sources`: the hashes of its system config and rounds.
 * `round_files`: the loader of the rounds that users name.
-* `history_file`: the check of a history from another tool.
 * `timeout_variables`: the environment variables that `up` reads.
 """

@@ -9,7 +9,7 @@ from dataclasses import replace
 from functools import partial
 
 from bench.checkers.fault_coverage import faults_hit
-from bench.checkers.liveness import recovery_deadline_s
+from bench.checkers.outages.liveness import recovery_deadline_s
 from bench.core.analysis.periods import fault_periods
 from bench.core.checker import AnyCheck, Final, Reads, Scope
 from bench.core.evidence import Evidence

@@ -16,8 +16,8 @@ from bench.backends.live.backend import LiveBackend, LiveCluster
 from bench.checkers.client_errors import unless_client_error
 from bench.checkers.fault_coverage import coverage_of
 from bench.checkers.notes import with_notes
+from bench.checkers.outages.unproven_outages import failover_s
 from bench.checkers.preconditions import why_unmet
-from bench.checkers.unproven_outages import failover_s
 from bench.cluster.backend.fail_fast import POLL_S
 from bench.cluster.cluster import Cluster
 from bench.cluster.earlier_keys import release_earlier_keys

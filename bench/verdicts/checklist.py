@@ -17,9 +17,9 @@ from enum import StrEnum
 from functools import cached_property, partial
 from typing import NamedTuple
 
-from bench.checkers.followers import followers_serve
-from bench.checkers.liveness import healed_s, service_recovers
 from bench.checkers.notes import has_expected_log_line, how_to_exclude_replica
+from bench.checkers.outages.followers import followers_serve
+from bench.checkers.outages.liveness import healed_s, service_recovers
 from bench.core import timeline
 from bench.core.analysis import views
 from bench.core.analysis.membership import Membership, MemberState

@@ -11,8 +11,8 @@ from dataclasses import replace
 from functools import partial
 
 from bench.checkers.client_errors import unless_client_error
-from bench.checkers.liveness import is_without_data
 from bench.checkers.notes import with_notes, with_other_anomalies, with_secondary_outage, with_unread_data
+from bench.checkers.outages.liveness import is_without_data
 from bench.checkers.unrecorded import unless_explained, with_advice_on_requests, with_note_on_blocks
 from bench.core.analysis.other_clients import UnrecordedWrites
 from bench.core.analysis.periods import last_correct_s

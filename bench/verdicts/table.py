@@ -6,8 +6,9 @@ run can never cause code to be executed. docs/CONTRIBUTING.md says how to add a 
 
 from collections.abc import Collection, Iterable, Sequence
 
-from bench.checkers import availability, crashes, fault_coverage, liveness, operators, statuses, unproven_outages, views
+from bench.checkers import crashes, fault_coverage, statuses
 from bench.checkers.client_errors import client_errors
+from bench.checkers.outages import availability, liveness, operators, unproven_outages, views
 from bench.checkers.traces import leaderships, transitions
 from bench.core.checker import AnyCheck, Checker, Final, Reads, Scope, Use, of_user
 from bench.core.evidence import Evidence

@@ -13,7 +13,7 @@ from random import Random
 from typing import NamedTuple
 
 from bench.checkers.linearizability.calls import violation
-from bench.checkers.liveness import first_unwaived, healed_s, settling_s
+from bench.checkers.outages.liveness import first_unwaived, healed_s, settling_s
 from bench.checkers.waivers import Outage
 from bench.core.analysis.backoff import backoff_end_s
 from bench.core.analysis.membership import Membership, MemberState

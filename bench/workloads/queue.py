@@ -14,7 +14,7 @@ from random import Random
 from typing import Any, ClassVar, Literal
 
 from bench.checkers.linearizability.calls import violation
-from bench.checkers.liveness import healed_s, settling_s
+from bench.checkers.outages.liveness import healed_s, settling_s
 from bench.core.analysis.backoff import backoff_end_s
 from bench.core.analysis.periods import after_awake
 from bench.core.checker import Checker, Final, Reads, Scope

@@ -4,7 +4,8 @@ import pytest
 
 from bench.api import Delay, Evidence, Settings, WaitTimeoutError
 from bench.backends.simulated.backend import SimulatedCluster
-from bench.checkers import liveness, majorities, notes, unproven_outages
+from bench.checkers import majorities, notes
+from bench.checkers.outages import liveness, unproven_outages
 from bench.control.command_log import record_last_state
 from bench.core.analysis import backoff
 from bench.core.case import UP_DEADLINE_S

@@ -9,8 +9,8 @@ from itertools import chain
 from bench.backends.live.node import LiveNode
 from bench.backends.live.processes import LiveProcesses
 from bench.backends.live.state import LiveState
-from bench.checkers.liveness import healthy_majority_is_available
-from bench.checkers.service import ACCESSES
+from bench.checkers.outages.liveness import healthy_majority_is_available
+from bench.checkers.outages.service import ACCESSES
 from bench.cluster.backend.protocol import Stacks
 from bench.core.operations import Access
 from bench.core.timeline import DumpReason, StacksDumped, select

@@ -5,7 +5,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from pathlib import Path
 
 from bench import option_name
-from bench.checkers.liveness import recovery_deadline_s
+from bench.checkers.outages.liveness import recovery_deadline_s
 from bench.cluster.backend.protocol import Backend, DeferredStart
 from bench.cluster.backend.state import Lifecycle
 from bench.cluster.recovery.convergence import differing_views

@@ -9,7 +9,7 @@ from operator import length_hint
 
 import msgspec
 
-from bench.checkers.liveness import recovery_deadline_s
+from bench.checkers.outages.liveness import recovery_deadline_s
 from bench.checkers.waivers import after_running
 from bench.cluster.backend.protocol import RETRY_RATE, Backend, requesting
 from bench.cluster.backend.shards import (

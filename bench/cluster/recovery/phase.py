@@ -3,14 +3,14 @@
 If a violation is already proven, the phase only reads the data back.
 
 The recovery phase gives no verdict. If the cluster makes no progress, it records whether a longer wait or a restart
-helped, and `bench.checkers.liveness` turns that into a result.
+helped, and `bench.checkers.outages.liveness` turns that into a result.
 """
 
 from collections.abc import Sequence
 
-from bench.checkers.liveness import recovery_deadline_s
 from bench.checkers.majorities import majorities
 from bench.checkers.notes import has_expected_log_line
+from bench.checkers.outages.liveness import recovery_deadline_s
 from bench.cluster.backend.injector import Injector
 from bench.cluster.backend.protocol import Backend
 from bench.cluster.recovery.attempt import POLL_S, RecoveryAttempt, RecoveryError, new_recovery

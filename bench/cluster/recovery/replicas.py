@@ -13,7 +13,7 @@ for asynchronous replicas too: they may be late, but not for good. The deadline 
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping, Sequence
 
-from bench.checkers.liveness import settling_s
+from bench.checkers.outages.liveness import settling_s
 from bench.cluster.backend.protocol import Backend
 from bench.core.operations import Access, Operation, Request
 from bench.core.text import phrases

@@ -11,8 +11,8 @@ from collections import defaultdict
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
-from bench.checkers.liveness import IDLE_SHARE, PROOF_DEADLINES
-from bench.checkers.service import ACCESSES, service_periods
+from bench.checkers.outages.liveness import IDLE_SHARE, PROOF_DEADLINES
+from bench.checkers.outages.service import ACCESSES, service_periods
 from bench.cluster.backend.protocol import Backend, ClientGroup
 from bench.cluster.recovery.probes import PROBES_PER_DEADLINE, is_cut_off, probe_targets, single_write
 from bench.core.analysis.periods import awake_between, fault_periods

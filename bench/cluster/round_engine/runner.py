@@ -15,7 +15,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from bench import option_name
-from bench.checkers.liveness import recovery_deadline_s
+from bench.checkers.outages.liveness import recovery_deadline_s
 from bench.cluster.cluster import Cluster
 from bench.cluster.other_workloads import recover_all_workloads
 from bench.cluster.recovery.convergence import differing_views

@@ -40,8 +40,8 @@ class RecentActivity:
     def picture(self) -> str:
         """Return the timeline as SVG."""
         # Imported late so that clusters start faster.
-        from bench.report.chart import chart_of
-        from bench.report.drawing import svg
+        from bench.report.timeline.chart import chart_of
+        from bench.report.timeline.drawing import svg
 
         now_s = self._cluster.now_s
         chart = chart_of(self.evidence(), self._cluster.nodes, from_s=max(0.0, now_s - WINDOW_S), now_s=now_s)

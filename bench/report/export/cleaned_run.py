@@ -21,7 +21,7 @@ from bench.core.verdict import CheckResult, combined, first_violation
 from bench.replays import case_file
 from bench.replays.failed_test import PytestRecord, read_record, write_record
 from bench.report.export.redaction import Redactor, map_texts, stored_secrets
-from bench.report.stored_log import headed_lines
+from bench.report.logs.stored import headed_lines
 from bench.runs import checking, store
 from bench.runs.manifest import ROOT, Manifest, RunKind
 from bench.runs.sources import OWN, SYSTEM

@@ -18,7 +18,7 @@ from bench.core.timeline import Exit, Logged, Probed, RoundEnded, Triggered
 from bench.core.verdict import Verdict, by_precedence, first_violation
 from bench.report import page, terminal
 from bench.report.export import markdown
-from bench.report.log_excerpts import error_excerpt
+from bench.report.logs.excerpts import error_excerpt
 from bench.report.run_view import RunView
 from bench.runs.checking import OUTCOME
 from bench.runs.manifest import code_digest

@@ -1,4 +1,4 @@
-// Zoom, pan, folding, keyboard control and a cursor for the SVG from bench/report/drawing.py.
+// Zoom, pan, folding, keyboard control and a cursor for the SVG from bench/report/timeline/drawing.py.
 //
 // This script only stretches `g.time` and repositions the labels, so a newer SVG of a run in progress can simply
 // replace the old one.

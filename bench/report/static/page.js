@@ -1,5 +1,5 @@
 
-// The report's tabs, its selected moment and its log. bench/report/log_panel.py describes the rows.
+// The report's tabs, its selected moment and its log. bench/report/timeline/log_panel.py describes the rows.
 
 const PAGE_LINES = 200; // Only this many lines on each side of the moment are in the document, which keeps it quick.
 const LINE_KEYS = { ArrowUp: -1, ArrowDown: 1, PageUp: -10, PageDown: 10, Home: -Infinity, End: Infinity };

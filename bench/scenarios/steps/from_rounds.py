@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from msgspec import structs
 
-from bench.checkers.liveness import is_without_data
+from bench.checkers.outages.liveness import is_without_data
 from bench.checkers.preconditions import LOADS
 from bench.checkers.suspects import LOSSES, OLD_READS, cited_operations
 from bench.core import steps

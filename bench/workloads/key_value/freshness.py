@@ -12,8 +12,8 @@ from collections import defaultdict
 from functools import cached_property
 from typing import NamedTuple
 
-from bench.checkers.liveness import settling_s
-from bench.checkers.service import Interval, gaps_between
+from bench.checkers.outages.liveness import settling_s
+from bench.checkers.outages.service import Interval, gaps_between
 from bench.checkers.traces.clocks import drift_bounded_until_s
 from bench.core.analysis.backoff import backoff_periods
 from bench.core.analysis.membership import Membership

@@ -12,7 +12,7 @@ from typing import Any, ClassVar
 import msgspec
 
 from bench.checkers.linearizability.calls import violation
-from bench.checkers.liveness import healed_s
+from bench.checkers.outages.liveness import healed_s
 from bench.core.checker import Checker, Final, Reads, Scope
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response

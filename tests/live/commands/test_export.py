@@ -19,9 +19,9 @@ from bench.commands.main import cli
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.verdict import CheckResult, Verdict
 from bench.replays import case_file
-from bench.report.export import export as write_export
+from bench.report.export.assembly import export as write_export
 from bench.report.export.literals import named_literals
-from bench.report.stored_log import read_log
+from bench.report.logs.stored import read_log
 from bench.runs import store
 from bench.runs.manifest import ROOT, RunKind
 from bench.runs.result import Run

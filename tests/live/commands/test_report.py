@@ -18,7 +18,7 @@ from bench.api import Cluster
 from bench.core.case import PlannedRound
 from bench.core.timeline import FaultBegan, FaultEnded, RoundEnded, ScenarioEnded
 from bench.core.verdict import CheckResult, Verdict
-from bench.report.export import export
+from bench.report.export.assembly import export
 from bench.report.page import write
 from bench.runs.store import StoredRun
 from bench.scenarios import test_basics

@@ -6,7 +6,7 @@ import random
 
 from bench.backends.simulated.backend import SimulatedCluster
 from bench.checkers.crashes import no_node_crashes
-from bench.checkers.liveness import service_recovers
+from bench.checkers.outages.liveness import service_recovers
 from bench.cluster.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.cluster.recovery.phase import RecoveryPhase

@@ -1,4 +1,4 @@
-"""Invariants against message storms and dropped requests. `bench.checkers.liveness` checks progress."""
+"""Invariants against message storms and dropped requests. `bench.checkers.outages.liveness` checks progress."""
 
 from node.client_requests import ClientRequest, Consistency, MakeSnapshot, Read, TransferLeadership
 from node.raft import Role

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from bench.checkers.fault_coverage import no_bench_failure
-from bench.checkers.liveness import first_unwaived
 from bench.checkers.notes import with_notes
+from bench.checkers.outages.liveness import first_unwaived
 from bench.checkers.traces.leaderships import one_leader_at_a_time
 from bench.checkers.waivers import Outage
 from bench.cluster.cluster import Cluster

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from bench.checkers.crashes import no_node_crashes
-from bench.checkers.liveness import service_recovers
+from bench.checkers.outages.liveness import service_recovers
 from bench.checkers.waivers import WAIVERS
 from bench.core.analysis.other_clients import SHUTDOWN
 from bench.core.evidence import Evidence

@@ -8,7 +8,7 @@ import pytest
 
 from bench.backends.simulated.backend import SimulatedBackend
 from bench.checkers.crashes import no_node_crashes
-from bench.checkers.liveness import recovery_deadline_s, service_recovers
+from bench.checkers.outages.liveness import recovery_deadline_s, service_recovers
 from bench.cluster.cluster import Cluster
 from bench.core.analysis.periods import fault_periods
 from bench.core.case import Case, NodeSettings, Settings

@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 
 from bench.checkers.linearizability.models import Call, Model
-from bench.commands.check import MAX_HISTORY_BYTES
+from bench.commands.check.command import MAX_HISTORY_BYTES
+from bench.commands.check.history_file import check_reading
 from bench.control import api
 from bench.core.body import MAX_NODES
 from bench.core.case import MAX_ENTRIES, Case
@@ -19,7 +20,6 @@ from bench.core.user_code.timeouts import TimeLimitError
 from bench.core.verdict import Verdict
 from bench.pytest_plugin.options import MAX_SEEDS
 from bench.replays import case_file
-from bench.runs.history_file import check_calls
 from bench.search import search_result
 from bench.systems.config.reading import MAX_FILE_BYTES
 from bench.workloads.key_value.linearizability import kv
@@ -109,7 +109,9 @@ def test_a_case_at_the_limit_loads_and_a_longer_one_still_parses(tmp_path: Path)
     assert Case.from_json(json.dumps(case_of(ROUNDS | {"repeat": 500})).encode()).body.size == "2000 rounds"
 
 
-@pytest.mark.parametrize("function", ["bench.commands.check.decode", "bench.runs.history_file.check_in_one_pass"])
+@pytest.mark.parametrize(
+    "function", ["bench.commands.check.command.decode", "bench.commands.check.history_file.check_in_one_pass"]
+)
 def test_a_lack_of_memory_is_one_line(function: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def exhaust(*_: object) -> None:
         raise MemoryError
@@ -126,7 +128,7 @@ def test_a_time_limit_outside_the_model_is_unknown(model: Model, monkeypatch: py
         raise TimeLimitError(11)
 
     monkeypatch.setattr("bench.checkers.linearizability.checker.prepare", prepare_for_too_long)
-    verdict, reason, _ = check_calls([Call(0, "read", None, None, 0, 1)], model, 10)
+    verdict, reason, _ = check_reading([Call(0, "read", None, None, 0, 1)], model, 10)
     assert (verdict, reason) == (Verdict.UNKNOWN, "not decided within 10 s")
 
 

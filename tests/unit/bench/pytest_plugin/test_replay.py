@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from bench import SKIP
-from bench.report.export import export
+from bench.report.export.assembly import export
 from bench.runs import store
 from tests.repositories import git
 from tests.unit.bench.pytest_plugin.projects import APP, FIXED, TEST, Project

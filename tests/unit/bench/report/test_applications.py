@@ -12,11 +12,11 @@ from bench.core.timeline import ApplicationStarted, ApplicationStopped, Killed, 
 from bench.core.verdict import CheckResult, Verdict
 from bench.report.brief import events
 from bench.report.causes import black_box_causes, select_causes
-from bench.report.chart import chart_of
-from bench.report.drawing import svg
 from bench.report.link_matrix import summarize_links
-from bench.report.log_excerpts import application_excerpts, log_excerpts
-from bench.report.shapes import Group
+from bench.report.logs.excerpts import application_excerpts, log_excerpts
+from bench.report.timeline.chart import chart_of
+from bench.report.timeline.drawing import svg
+from bench.report.timeline.shapes import Group
 from bench.runs.store import LOG
 from bench.scenarios import test_basics
 from faults import cuts

@@ -14,16 +14,17 @@ from markdown_it import MarkdownIt
 from bench.checkers.linearizability.calls import violation
 from bench.checkers.linearizability.models import Call, register
 from bench.cluster.cluster import Cluster
+from bench.commands.check.history_file import check_readings
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Request, Response
 from bench.core.timeline import Probed
 from bench.core.values import compared_with, quoted, shown
 from bench.report import brief, terminal
 from bench.report.causes import black_box_causes
-from bench.report.client_lanes import ClientLanes
-from bench.report.export import export, markdown
+from bench.report.export import markdown
+from bench.report.export.assembly import export
 from bench.report.run_view import view_of
-from bench.runs.history_file import check_readings
+from bench.report.timeline.client_lanes import ClientLanes
 from bench.workloads.key_value.requests import Get, Put
 from tests.runs import run_test
 

@@ -15,7 +15,7 @@ from bench.api import Cluster, Settings
 from bench.backends.live.waiting import wait_until
 from bench.core.operations import Invoke
 from bench.core.verdict import Verdict, first_violation
-from bench.report.export import export
+from bench.report.export.assembly import export
 from bench.report.export.redaction import Redactor
 from bench.runs import checking, private_files, store
 from bench.runs.manifest import Manifest, RunKind

@@ -75,7 +75,7 @@ def test_a_long_simulated_run_has_the_log_of_its_violation_and_says_what_the_rep
         for number in range(800):
             cluster.put("key", str(number))
 
-    monkeypatch.setattr("bench.report.log_panel.MAX_LINES", 100)
+    monkeypatch.setattr("bench.report.timeline.log_panel.MAX_LINES", 100)
     run = run_three_nodes(runs, many_writes, checks=(lambda _: CheckResult("early", Verdict.INVALID, "wrong", 0.01),))
     log = list(run.stored.log_lines())
     assert len(log) > 2400

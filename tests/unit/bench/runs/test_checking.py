@@ -3,7 +3,7 @@
 import pytest
 
 from bench.checkers.crashes import no_node_crashes
-from bench.checkers.liveness import healthy_majority_is_available
+from bench.checkers.outages.liveness import healthy_majority_is_available
 from bench.core.evidence import Evidence
 from bench.core.operations import Leave, Operation, Outcome, Response
 from bench.core.timeline import Exited, Killed, Started, Status

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from bench.checkers.liveness import healthy_majority_is_available
+from bench.checkers.outages.liveness import healthy_majority_is_available
 from bench.core.analysis.errors import prompt_error
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.evidence import Evidence
@@ -18,7 +18,7 @@ from bench.core.verdict import CheckResult, Verdict
 from bench.core.violation import FailureSignature, StoredViolation
 from bench.report import terminal
 from bench.report.brief import brief
-from bench.report.export import export
+from bench.report.export.assembly import export
 from bench.report.page import page
 from bench.report.run_view import view_of
 from bench.runs import store

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from bench.backends.simulated.backend import SimulatedCluster
-from bench.checkers.liveness import service_recovers
+from bench.checkers.outages.liveness import service_recovers
 from bench.cluster.recovery.attempt import RecoveryAttempt, RecoveryError, new_recovery
 from bench.cluster.recovery.phase import RecoveryPhase
 from bench.core.case import NodeSettings, Plan, Settings

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from bench.checkers.liveness import service_recovers
+from bench.checkers.outages.liveness import service_recovers
 from bench.core import timeline
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected

@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from bench.backends.simulated.backend import SimulatedBackend, SimulatedCluster, why_not_simulated
-from bench.checkers.liveness import service_recovers
+from bench.checkers.outages.liveness import service_recovers
 from bench.cluster.cluster import Cluster
 from bench.cluster.recovery.attempt import RecoveryAttempt, RecoveryError, new_recovery
 from bench.cluster.recovery.convergence import Convergence

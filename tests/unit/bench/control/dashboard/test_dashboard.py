@@ -13,7 +13,7 @@ from flask.testing import FlaskClient
 
 from bench.backends.live.waiting import wait_until
 from bench.backends.simulated.backend import SimulatedCluster
-from bench.checkers.availability import write_gaps
+from bench.checkers.outages.availability import write_gaps
 from bench.control.api import control_app
 from bench.control.dashboard import open_pages
 from bench.control.dashboard.open_pages import OpenPages

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from bench.checkers.crashes import no_node_crashes
 from bench.checkers.fault_coverage import coverage_of
-from bench.checkers.liveness import healthy_majority_is_available, service_recovers
+from bench.checkers.outages.liveness import healthy_majority_is_available, service_recovers
 from bench.checkers.statuses import statuses_are_consistent
 from bench.core.case import PlannedRound
 from bench.core.checker import AnyCheck

@@ -1,0 +1,11 @@
+"""The checks of liveness, which report an OUTAGE, or UNKNOWN if too little was served to tell.
+
+* `liveness`: a healthy majority serves requests, and the cluster recovers from its faults. `service` says when that is
+  due, and `client_links` when a fault on a client's link excuses it.
+* `views`: the nodes of a healthy cluster agree on its members and its leader.
+* `operators`: leadership transfers and membership changes succeed in an idle, healthy cluster.
+* `followers`: whether a follower refuses a request by design.
+* `availability`: enough operations succeeded.
+* `unproven_outages`: no fault ended while a majority had been serving nothing for seconds.
+* `messages`: the headline, the responses and the advice for an outage.
+"""

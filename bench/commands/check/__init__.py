@@ -1,0 +1,1 @@
+"""The `check` command. `history_file` checks a history from another tool."""
