@@ -2,7 +2,7 @@
 
 A waiver needs positive evidence: a declaration by the user, a fault that the bench injected, or a recorded request that
 can cause exactly this symptom. Each predicate returns the evidence that it has found, for the reports, or else "".
-docs/reference/results.md lists the waivers for users.
+docs/reference/waivers.md lists the waivers for users.
 """
 
 import itertools

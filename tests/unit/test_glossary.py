@@ -16,7 +16,7 @@ from tests.docs import PAGES
 TERMS_BY_PAGE = [
     ("results.md", Verdict),
     ("results.md", Anomaly),
-    ("results.md", CheckState),
+    ("recovery.md", CheckState),
     ("contract.md", Outcome),
     ("faults.md", FAULT_NAMES),
     ("faults.md", Mode),

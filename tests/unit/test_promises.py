@@ -24,17 +24,18 @@ from tests.unit.bench.records import active
 
 DEFAULT = Settings()
 FIGURES = [
-    ("reference/results", "gets {} s for its first start", UP_DEADLINE_S),
-    ("reference/results", "must serve within {} s", DEFAULT.deadline_s),
-    ("reference/results", "a graceful stop, get {} s", STOP_DEADLINE_S),
-    ("reference/results", "`high-latency` turns the 10 s into {} s", DEFAULT.with_profile("high-latency").deadline_s),
-    ("reference/results", "`tight` into {} s", DEFAULT.with_profile("tight").deadline_s),
-    ("reference/results", "a short write in the last {} s", notes.RECENT_WINDOW_S),
-    ("reference/results", "allows {} s for a failover", unproven_outages.failover_s(DEFAULT, 1)),
-    ("reference/results", "and {} s more if the nodes report", unproven_outages.SPLIT_VOTE_S),
+    ("reference/deadlines", "gets {} s for its first start", UP_DEADLINE_S),
+    ("reference/deadlines", "must serve within {} s", DEFAULT.deadline_s),
+    ("reference/deadlines", "a graceful stop, get {} s", STOP_DEADLINE_S),
+    ("reference/deadlines", "`high-latency` turns the 10 s into {} s", DEFAULT.with_profile("high-latency").deadline_s),
+    ("reference/deadlines", "`tight` into {} s", DEFAULT.with_profile("tight").deadline_s),
+    ("reference/waivers", "a short write in the last {} s", notes.RECENT_WINDOW_S),
+    ("reference/deadlines", "allows {} s for a failover", unproven_outages.failover_s(DEFAULT, 1)),
+    ("reference/deadlines", "and {} s more if the nodes report", unproven_outages.SPLIT_VOTE_S),
+    ("reference/results", "which is {} s by default", DEFAULT.deadline_s),
     ("reference/partitions", "the length of the cut, up to {} s", backoff.MAX_BACKOFF_S),
     ("reference/partitions", "the nodes get {} s", backoff.ABANDON_S),
-    ("guides/pytest", "A test fails after {} minutes", LIMIT_S / 60),
+    ("reference/deadlines", "A test fails after {} minutes", LIMIT_S / 60),
     ("guides/workloads", "has stayed empty for {} s", liveness.settling_s(DEFAULT)),
 ]
 

@@ -38,7 +38,7 @@ from tests.unit.bench.checkers.expectations import entries, scanned
 from tests.unit.bench.operations import CLIENTS
 from tests.unit.bench.records import NODES, Reimage, active, in_order
 
-REFERENCE = Path(__file__).parents[4] / "docs/reference/results.md"
+REFERENCE = Path(__file__).parents[4] / "docs/reference/waivers.md"
 OK = Response(Outcome.OK)
 
 
