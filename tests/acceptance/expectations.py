@@ -34,7 +34,7 @@ class Expectation(NamedTuple):
     full_disk: Collection[Verdict] = VALID
     failed_fsync: Collection[Verdict] = VALID
     summary: str = "passes"
-    """The system's entry in the table of docs/guides/your-database.md, with the reason for any verdict but VALID."""
+    """The system's entry in docs/reference/shipped-systems.md, with the reason for any verdict but VALID."""
     known_bug: Symptom | None = None
     """The only failure that the scenarios may have, on the node whose disk failed. An expected OUTAGE needs one."""
     known_failures: Mapping[str, Symptom] = {}

@@ -12,10 +12,10 @@ from tests.docs import PAGES
 
 
 @pytest.mark.parametrize("name", sorted(SHIPPED.keys() - UNTESTED))
-def test_the_guide_has_the_tested_versions_and_the_expected_results(name: str) -> None:
+def test_the_reference_has_the_tested_versions_and_the_expected_results(name: str) -> None:
     config = load(SystemSpec.parse(name)).config
     cells = f"{config.tested_version} | {config.oldest_version} | {EXPECTATIONS[name].summary}"
-    assert f"/shipped/{name}) | {cells} |" in PAGES["docs/guides/your-database.md"]
+    assert f"/shipped/{name}) | {cells} |" in PAGES["docs/reference/shipped-systems.md"]
 
 
 @pytest.mark.parametrize("name", EXPECTATIONS)

@@ -69,7 +69,7 @@ These fields are available in commands, `files`, `env` and actions:
 | `{bootstrap}` | `true` on the first member unless its data was wiped, and `false` otherwise. |
 | `{settings.heartbeat_timeout_ms}`, `{settings.snapshot_threshold}` | Any field of the run's [settings](api.md#settings) or [node settings](api.md#nodesettings), for a program that should follow `--profile` and the search. |
 | `{python}` | The Python interpreter that runs the bench. |
-| `{release}` | The folder of the [version](../guides/your-database.md#versions-and-options) under test. By default, it is the system config's folder. |
+| `{release}` | The folder of the [version](../guides/versions.md#versions-and-options) under test. By default, it is the system config's folder. |
 
 Requests have only these fields:
 

@@ -72,7 +72,7 @@ def test_the_documented_tests_pass_on_the_readmes_database_and_none_is_skipped(t
 
 @pytest.mark.usefixtures("toxiproxy", "interceptor")
 def test_the_rolling_upgrade_passes_with_a_flag_that_only_the_new_version_takes(tmp_path: Path) -> None:
-    page = "docs/guides/your-database.md"
+    page = "docs/guides/versions.md"
     write_files("README.md", tmp_path)
     write_files(page, tmp_path)
     old = f"#!{sys.executable}\n{(TOYS / 'mydb.py').read_text()}"
