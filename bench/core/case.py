@@ -473,7 +473,7 @@ def refuse_too_many(entry: str, count: int, repeat: int = 1) -> None:
 def _require_version(version: object) -> None:
     if version != VERSION:
         found = "no version" if version is None else f"version {version!r}"
-        advice = "rewrite it as docs/guides/finding-bugs.md shows, or use the release that wrote it"
+        advice = "rewrite it as docs/reference/cases.md shows, or use the release that wrote it"
         raise UserError(f"cannot read a case with {found}: this program reads version {VERSION}; {advice}")
 
 

@@ -139,7 +139,7 @@ class Precondition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
 class Causes(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
     """The evidence that separates violations with the same symptom. Immutable; all arguments are keywords.
 
-    The bench derives it from a failure, for the known findings of docs/guides/ci.md. Texts are stored as hashes.
+    The bench derives it from a failure, to match known findings (docs/reference/search.md). Texts are stored as hashes.
     Raises UserError for a field of the wrong type.
     """
 

@@ -13,8 +13,9 @@ from tools.references import markdown
 
 INTRODUCTION = """# Rounds
 
-These are the built-in rounds of a search. [The guide](../guides/rounds.md) explains how to choose among them, and how
-to write your own. The code of each round has the details, and the published bugs that it is modelled on.
+These are the built-in rounds of a search. [The guide](../guides/rounds.md) explains how to choose among them, and
+[another](../guides/own-rounds.md) how to write your own. The code of each round has the details, and the published bugs
+that it is modelled on.
 
 Words in brackets are *variants*: `slow_disk[leader]` names one, and `slow_disk` all of them. A search skips the rounds
 that your system cannot run, and its summary says why.

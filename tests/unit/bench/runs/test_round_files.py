@@ -137,7 +137,7 @@ def test_missing_or_unreadable_file_gives_a_one_line_error(tmp_path: Path) -> No
 
 @pytest.mark.parametrize("file", ["test_price.py", "rounds.py"])
 def test_a_documented_round_is_valid_and_meets_its_precondition(file: str, tmp_path: Path) -> None:
-    write_files("docs/guides/rounds.md", tmp_path)
+    write_files("docs/guides/own-rounds.md", tmp_path)
     (name,) = load(tmp_path / file)
     case = Case(body=Rounds(rounds=(PlannedRound(name),)))
     run = run_case(case, runs=tmp_path / "runs", backend="simulated", round_file=tmp_path / file)
