@@ -112,7 +112,7 @@ class Precondition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     """The events that a run needs to reproduce a given failure. Immutable; all arguments are keywords.
 
     The bench derives it from the failure, and writes it into the case and into the generated test. A run
-    that misses it is inconclusive (docs/guides/fixing.md). Raises UserError for a field of the wrong type.
+    that misses it is inconclusive (docs/reference/replays.md). Raises UserError for a field of the wrong type.
     """
 
     faults: tuple[str, ...] = ()

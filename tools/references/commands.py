@@ -25,7 +25,7 @@ A NODE is a name such as `n1`, or `leader` or `follower`. A RUN is an ID from `r
 duration is written as `200ms`, `1.5s` or `10m`. To run several clusters at once, give each command a `--name`."""
 ENVIRONMENT = """## Environment
 
-- `BENCH_BUILD`: A name for [a build](../guides/fixing.md#the-build) whose change a replay cannot see.
+- `BENCH_BUILD`: A name for [a build](replays.md#the-build) whose change a replay cannot see.
 - `BENCH_RUNS`: The folder of stored runs, which must be on a local disk. Default: `./runs`.
 - `BENCH_STATE_DIR`: The folder in which running clusters are registered.
 - `TOXIPROXY_SERVER`, `PROMETHEUS`: The paths of these programs, if they are not on `PATH`.
