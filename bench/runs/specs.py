@@ -67,7 +67,7 @@ Announce = Callable[[Path, Evidence, CheckResult], object]
 class Requirements:
     """The cluster and checks that a test or command requires. Raises UserError for an invalid field.
 
-    All fields but `name` are arguments of pytest's `cluster` marker, which docs/guides/pytest.md describes.
+    All fields but `name` are arguments of pytest's `cluster` marker, which docs/reference/pytest.md describes.
     """
 
     name: str

@@ -167,8 +167,8 @@ def test_a_bad_option_is_a_usage_error(pytester: pytest.Pytester, option: str, m
     result.stderr.fnmatch_lines([f"ERROR: raft-bench: *{message}*"])
 
 
-def test_the_guide_lists_every_option_and_every_argument_of_the_marker() -> None:
-    rows = set(re.findall(r"^\| `([\w-]+)` \|", PAGES["docs/guides/pytest.md"], re.MULTILINE))
+def test_the_reference_lists_every_option_and_every_argument_of_the_marker() -> None:
+    rows = set(re.findall(r"^\| `([\w-]+)` \|", PAGES["docs/reference/pytest.md"], re.MULTILINE))
     arguments = {"skip_inconclusive", *MARKER_DEFAULTS, *inspect.getfullargspec(spec_of_marker).kwonlyargs}
     assert {f"--cluster-{name.replace('_', '-')}" for name in HELP} <= rows
     assert arguments <= rows

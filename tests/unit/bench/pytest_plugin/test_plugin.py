@@ -24,7 +24,8 @@ from tests.unit.bench.pytest_plugin.sessions import PLUGIN, run
 
 
 def test_the_documented_tests_pass_with_each_seed_and_leave_no_runs(pytester: pytest.Pytester) -> None:
-    write_files("docs/guides/pytest.md", pytester.path)
+    for page in "guides/pytest.md", "guides/own-checks.md", "reference/pytest.md":
+        write_files(f"docs/{page}", pytester.path)
     pytester.makeini("[pytest]\ncluster_seeds = 3-4")
     run(pytester, "", "-W", "error:UNKNOWN").assert_outcomes(passed=9)
     assert not list(pytester.path.glob("runs/*/*"))
