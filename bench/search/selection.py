@@ -85,7 +85,7 @@ def select_rounds(names: Sequence[str], known: Mapping[str, Round], opted_in: Co
 def _matching(patterns: Sequence[str], known: Mapping[str, Round]) -> set[str]:
     for pattern in patterns:
         if pattern not in known and (name := pattern.rpartition("+")[2].strip()) in MODIFIERS:
-            advice = f"leave it out with -{name}, or replay a case that has it (docs/guides/rounds.md#modifiers)"
+            advice = f"leave it out with -{name}, or replay a case that has it (docs/reference/cases.md)"
             raise UserError(f"cannot select {name}: the search draws the modifiers; {advice}")
     return {round_.name for pattern in patterns for round_ in find_rounds(pattern, known)}
 

@@ -36,6 +36,7 @@ FIGURES = [
     ("reference/partitions", "the length of the cut, up to {} s", backoff.MAX_BACKOFF_S),
     ("reference/partitions", "the nodes get {} s", backoff.ABANDON_S),
     ("reference/deadlines", "A test fails after {} minutes", LIMIT_S / 60),
+    ("guides/pytest", "of {} minutes", LIMIT_S / 60),
     ("guides/workloads", "has stayed empty for {} s", liveness.settling_s(DEFAULT)),
 ]
 
