@@ -13,7 +13,7 @@ To add a command:
    help explains each option.
 
 A command on a running cluster runs in a separate process. It calls `bench.control.client.send_command`,
-which a method of `bench.control.commands.Commands` serves; list a new method in `NAMES` there.
+which a method of `bench.control.commands.Commands` serves; add a new one to `bench.control.command_table`.
 
 Commands hold no policy, and do not import each other. They share `common`, and print with `bench.report.console`.
 """

@@ -11,7 +11,7 @@ import msgspec
 
 from bench.commands.common.options import GoDuration, cluster_command
 from bench.control import handover
-from bench.control.client import find, send_command
+from bench.control.client import find, request_status, send_command
 from bench.control.groups import EMPTY_NAME, TOO_FEW_GROUPS
 from bench.report.console import FaultyLinks, console
 from bench.systems.spec import SystemSpec
@@ -320,7 +320,7 @@ def partition_command(groups: tuple[str, ...], mode: str, port: str, name: str) 
         raise UserError(str(error)) from error
     _inject(name, Cut(links=tuple(sorted(links)), mode=Mode(mode), port=port))
     if not click.get_current_context().meta.get("trigger"):
-        console().print(FaultyLinks(send_command(name, "status")))
+        console().print(FaultyLinks(request_status(name)))
 
 
 sides_argument = click.argument("sides", nargs=-1, required=True, metavar="A [B]")

@@ -8,7 +8,7 @@ import click
 from bench import PROGRAM
 from bench.commands.common.options import cluster_command, observed_cluster, refuse
 from bench.control import registry
-from bench.control.client import find, send_command
+from bench.control.client import find, request_status, send_command
 from bench.control.registry import name_suffix
 from bench.report.console import cluster_table, console
 from faults.errors import UserError
@@ -43,12 +43,12 @@ def status_command(view: str | None, list_all: bool, name: str) -> None:
             key = send_command(name, "key")["key"]
             webbrowser.open(entry.page(key))
         case "json":
-            click.echo(json.dumps(send_command(name, "status"), indent=2))
+            click.echo(json.dumps(request_status(name), indent=2))
         case "proxies":
-            for proxy in send_command(name, "status")["proxies"]:
+            for proxy in request_status(name)["proxies"]:
                 click.echo(f"{proxy['server']}  {proxy['name']}")
         case _:
-            console().print(cluster_table(send_command(name, "status")), soft_wrap=True)
+            console().print(cluster_table(request_status(name)), soft_wrap=True)
             click.echo(f"to list the links' proxies: {PROGRAM} status --proxies{name_suffix(name)}")
 
 

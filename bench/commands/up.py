@@ -34,7 +34,7 @@ from bench.commands.common.options import (
 from bench.commands.common.prerequisites import fetch_programs
 from bench.commands.common.run_check import showing_check
 from bench.control import registry
-from bench.control.client import send_command
+from bench.control.client import request_status
 from bench.control.command_log import ExternalCommands, record_last_state
 from bench.control.lifecycle import FIRST_WRITE_KEY, SIGNALS, StopRequests, setup_problems, start_detached
 from bench.control.registry import name_suffix
@@ -347,7 +347,7 @@ def _detach(name: str, system: SystemSpec) -> None:
         sys.exit(2)
     folder = Path(entry.folder)
     out = console()
-    state = send_command(name, "status")
+    state = request_status(name)
     out.print(cluster_table(state), soft_wrap=True)
     _print_configuration(folder, state["nodes"][0]["address"], out)
     out.print(f"running in the background (pid {entry.pid}); end it with: {PROGRAM} down{name_suffix(name)}")

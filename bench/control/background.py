@@ -1,9 +1,10 @@
 """Workloads that a user starts on a running cluster."""
 
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from bench.cluster.backend.protocol import ClientGroup
 from bench.cluster.cluster import Cluster
+from bench.core.cluster_status import ClientsRow
 from bench.core.operations import Access
 from bench.core.workload import Rate
 from bench.workloads import served_workloads
@@ -69,7 +70,7 @@ class BackgroundWorkload:
         current = self._current
         return [current.describe_failure()] if current and current.group.failure is not None else []
 
-    def state(self) -> dict[str, Any]:
+    def state(self) -> ClientsRow:
         """Return the current workload and the number of writes and admin requests acknowledged in the last second.
 
         `has_died` is about the current clients. `error` is the latest one of any, because it decides the run's result.

@@ -6,12 +6,13 @@ import threading
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from http import HTTPStatus
-from typing import Any
+from typing import Any, cast
 from urllib.parse import urlsplit
 
 from bench import PROGRAM
 from bench.control import registry
 from bench.control.registry import RegistryEntry
+from bench.core.cluster_status import ClusterStatus
 from faults.errors import UserError
 from faults.links import Address
 from faults.network.http_client import HttpClient, HttpResponse
@@ -73,3 +74,8 @@ def _post(entry: RegistryEntry, command: str, arguments: object, timeout_s: floa
     url = urlsplit(f"{entry.url}/{command}")
     with closing(HttpClient(Address.parse(url.netloc), timeout_s)) as client:
         return client.request("POST", url.path, json.dumps(arguments).encode(), headers)
+
+
+def request_status(name: str) -> ClusterStatus:
+    """Return the status of the cluster with this name. Raises UserError as `send_command` does."""
+    return cast("ClusterStatus", send_command(name, "status"))

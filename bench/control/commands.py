@@ -17,6 +17,7 @@ from bench.cluster.backend.shards import shard_leaders
 from bench.control import handover
 from bench.control.background import BackgroundWorkload
 from bench.control.command_log import recording_commands, with_placeholders
+from bench.control.command_table import COMMANDS
 from bench.control.cut_layers import CutLayers
 from bench.control.event_feed import EventFeed
 from bench.control.groups import parse_groups
@@ -26,6 +27,7 @@ from bench.core import steps
 from bench.core.analysis import views
 from bench.core.analysis.membership import Membership, MemberState
 from bench.core.analysis.stacks import healthy_dumps
+from bench.core.cluster_status import ApplicationRow, ClientsRow, ClusterStatus, DisagreementRow, NodeRow
 from bench.core.errors import UnknownNodeError
 from bench.core.operations import AdminRequest, Invoke, Join, Leave, Operation, Outcome, TakeSnapshot, Transfer
 from bench.core.status import NodeStatus, leader_among, members_of
@@ -51,16 +53,13 @@ from faults.errors import UserError, require_known
 from faults.kinds import (
     FAULT_CLASSES,
     AnyFault,
-    Bandwidth,
     ClockJump,
     Cut,
     DamagedFile,
-    Delay,
     FailedFsync,
     Fault,
     LinkFault,
     NodeFault,
-    PacketLoss,
     Pause,
     Shutdown,
     SlowDisk,
@@ -72,20 +71,6 @@ from faults.kinds.links import OnLinks
 from faults.links import CLIENT, UP, Link, Mode
 from faults.phrases import listed
 
-CHANGES = (
-    *("inject", "heal", "restart", "resume", "workload", "member", "spawn"),
-    *("cut", "switch", "rejoin", "partition"),
-)
-"""The commands that change the status."""
-NAMES = (
-    *("status", "resolve", "name-followers", "nodes", "get", "put", "delete", "down", "copy-disk", "output", "stacks"),
-    *CHANGES,
-)
-"""The commands. Each is a method of `Commands`, with "_" for "-"."""
-WARN_OF_DEAD_CLIENTS = ("status", "workload", "inject", "heal", "restart")
-"""The commands whose user counts on the background clients."""
-IDEMPOTENT_FAULTS = (Cut, Delay, Bandwidth, PacketLoss, Pause, SlowDisk, ClockJump)
-"""The faults that change nothing if they are active already. A second `Strand`, for one, silences new connections."""
 STATUS_EVENTS = 50
 NO_WORKLOADS = "this system supports no built-in workload"
 CommandHandler = tuple[Any, Callable[[Any], dict[str, Any]]]
@@ -113,10 +98,10 @@ class Commands:
         """A lock for each selection of nodes to heal."""
         self._restarting: set[str] = set()
         self.last_change = object()
-        """A token that each command in `CHANGES` replaces when it ends."""
+        """A token that each command replaces when it ends, if it `changes_status`."""
         self.feed = EventFeed(cluster.backend.recording.log, cluster.timeline)
         self.observations = Observations(cluster.backend)
-        self.table = {name: self._command(name) for name in NAMES}
+        self.table = {name: self._command(name) for name in COMMANDS}
 
     def _command(self, name: str) -> CommandHandler:
         """Return the request type of the API command `name`, derived from its method's parameters, and its handler."""
@@ -128,18 +113,18 @@ class Commands:
 
         def perform(request: msgspec.Struct) -> dict[str, Any]:
             earlier = len(self._backend.warnings)
-            of_clients = self._workload.warnings() if name in WARN_OF_DEAD_CLIENTS else []
+            of_clients = self._workload.warnings() if COMMANDS[name].needs_clients else []
             try:
                 result = method(**msgspec.structs.asdict(request))
             finally:
-                if name in CHANGES:
+                if COMMANDS[name].changes_status:
                     self.last_change = object()
             return {**result, "warnings": [*of_clients, *self._backend.warnings[earlier:]]}
 
         return msgspec.defstruct(name, fields, kw_only=True, forbid_unknown_fields=True), perform
 
     @freezes.user_request()
-    def status(self, *, scan_bypasses: bool = True) -> dict[str, Any]:
+    def status(self, *, scan_bypasses: bool = True) -> ClusterStatus:
         """Return the state of nodes, applications, links, alerts and background clients.
 
         With `scan_bypasses`, first look for traffic that avoids the proxies, which is slow.
@@ -156,10 +141,9 @@ class Commands:
         bypassed = links.scan_bypasses() if scan_bypasses else links.bypasses.links
         descriptions = {link: f"{state[link]}, bypassed" if link in bypassed else str(state[link]) for link in state}
         labels = {str(link): link_label(state[link], bypassed=link in bypassed) for link in state}
-        rows = [self._node_row(node, statuses[node], members.get(node)) for node in cluster.nodes]
         membership = self._backend.membership()
+        rows = [self._node_row(node, statuses[node], members.get(node), membership) for node in cluster.nodes]
         for row in rows:
-            row["why_no_member"] = None if row["member"] else self._why_no_member(row["node"], membership)
             if row["node"] in shards.values():
                 row["role"] = "Leader"
         recording = self._backend.recording
@@ -200,7 +184,7 @@ class Commands:
         self._backend.state.record_views(statuses.values(), since_s)
         return statuses
 
-    def _disagreements(self, membership: Membership) -> list[dict[str, Any]]:
+    def _disagreements(self, membership: Membership) -> list[DisagreementRow]:
         """Return each disagreement between the nodes' status reports, with its start time and duration."""
         found = views.disagreement_starts(self.observations.timeline(), membership)
         now_s = self._cluster.now_s
@@ -215,8 +199,7 @@ class Commands:
             return "spare"
         return "removed" if state is MemberState.REMOVED else None
 
-    def _node_row(self, node: str, status: NodeStatus | None, member: str | None) -> dict[str, Any]:
-        """Return a node's entry in the status. A value that the node has not reported is None."""
+    def _node_row(self, node: str, status: NodeStatus | None, member: str | None, membership: Membership) -> NodeRow:
         cluster = self._cluster
         process = self._backend.processes[node]
         faults = [injection.fault for injection in cluster.injector.active(node)]
@@ -238,6 +221,7 @@ class Commands:
             "is_restarting": node in self._restarting,
             "version": version.name if version else None,
             "member": member,
+            "why_no_member": None if member else self._why_no_member(node, membership),
             "members": list(status.members) if status and "addresses" not in status.inferred else None,
             "role": status.role if status else None,
             "term": status.term if status and has_terms and status.term else None,
@@ -250,7 +234,7 @@ class Commands:
             "folder": str(process.plan.folder),
         }
 
-    def _application_row(self, name: str) -> dict[str, Any]:
+    def _application_row(self, name: str) -> ApplicationRow:
         application = self._backend.processes.applications[name]
         faults = [injection.fault for injection in self._cluster.injector.active(name)]
         states = [fault.state for fault in faults if not isinstance(fault, Pause | Stop)]
@@ -284,7 +268,7 @@ class Commands:
     def _dump(self, nodes: Sequence[str], *, may_pause: bool) -> list[StacksDumped]:
         return self._backend.stacks.dump(DumpReason.COMMAND, nodes)
 
-    def spawn(self, name: str, waits: bool = False) -> dict[str, Any]:
+    def spawn(self, name: str, waits: bool = False) -> ApplicationRow:
         """Start a user's application and return its status. The caller first stores its command in a `handover` file.
 
         `waits` says that the caller waits for it to exit, so a test generated from this run must wait too.
@@ -316,7 +300,7 @@ class Commands:
         workload: str | None = None,
         clients: Annotated[int, msgspec.Meta(ge=1, le=64)] = 3,
         rate_per_s: Annotated[float, msgspec.Meta(gt=0, le=10_000)] = 10.0,
-    ) -> dict[str, Any]:
+    ) -> ClientsRow:
         """Start or replace the background clients, or stop them if `workload` is None. Return their new state."""
         with self._changing_clients, recording_commands(self._cluster) as commands:
             stop = [steps.StopClients()] if self._workload.state()["workload"] else []
@@ -389,7 +373,7 @@ class Commands:
         """Return the fault's nodes or links if an earlier command has put the same fault on all of them."""
         injector = self._cluster.injector
         similar = [other for other in injector.active() if other.by_command and type(other.fault) is type(fault)]
-        if not similar or not isinstance(fault, IDEMPOTENT_FAULTS):
+        if not similar or not fault.IS_IDEMPOTENT:
             return ()
         targets = injector.with_named_followers(fault).find_targets(self._cluster.nodes, injector.resolve)
         missing = set[Target](targets)

@@ -6,21 +6,15 @@ from typing import Any
 import msgspec
 
 from bench.backends.live.backend import LiveCluster
+from bench.control.command_table import COMMANDS
 from bench.control.commands import CommandHandler, Commands
+from bench.core.cluster_status import ClusterStatus
 from bench.core.status import NodeStatus
 from bench.core.timeline import DumpReason, StacksDumped
 from bench.systems.stacks.runtimes import needs_gdb
 from faults.errors import UserError
 from faults.kinds import Pause
 
-OBSERVING = ("status", "resolve", "name-followers", "nodes", "stacks")
-NO_APPLICATIONS = "the checks would miss its writes; call cluster.spawn in the test"
-REFUSALS = {
-    "down": "cannot stop a test's cluster: it ends with its test; interrupt pytest instead",
-    "spawn": f"cannot start an application in a test's cluster: {NO_APPLICATIONS}",
-    "output": "cannot follow an application of a test's cluster; use `logs`",
-    "workload": "cannot run clients in a test's cluster: the test chooses its workload; call cluster.start_clients",
-}
 NEEDS_PAUSE = "gdb stops a native program for a second or two; pass a node and --name, to record that as a pause"
 
 
@@ -38,18 +32,21 @@ class CommandsOfTest(Commands):
         kind, perform = super()._command(name)
 
         def change(request: msgspec.Struct) -> dict[str, Any]:
-            if name in REFUSALS:
-                raise UserError(REFUSALS[name])
+            if refusal := COMMANDS[name].refusal_in_test:
+                raise UserError(refusal)
             with self._cluster.injector.outside_changes.admitted():
                 self._cluster.annotate(f"a command from outside the test: {name}")
                 return perform(request)
 
-        return kind, perform if name in OBSERVING else change
+        return kind, perform if COMMANDS[name].only_observes else change
 
-    def status(self, *, scan_bypasses: bool = True) -> dict[str, Any]:
+    def status(self, *, scan_bypasses: bool = True) -> ClusterStatus:
         """Return the status with the test's name. Only the run decides when to scan for bypasses."""
         status = super().status(scan_bypasses=False)
-        return {"test": self._current_test(), **status, "workloads": [], "why_no_workloads": REFUSALS["workload"]}
+        status["test"] = self._current_test()
+        status["workloads"] = []
+        status["why_no_workloads"] = COMMANDS["workload"].refusal_in_test
+        return status
 
     def _statuses(self) -> dict[str, NodeStatus | None]:
         return {node: self._backend.read_status(node) for node in self._cluster.nodes}

@@ -1,11 +1,10 @@
 """Terminal output: wrapped lines and the cluster status table."""
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 from rich.console import Console, ConsoleOptions, Group, RenderableType, RenderResult
 from rich.markup import escape
@@ -13,6 +12,7 @@ from rich.table import Table
 from rich.text import Text
 
 from bench import PROGRAM
+from bench.core.cluster_status import ApplicationRow, ClusterStatus, NodeRow
 from bench.core.verdict import Verdict
 from bench.report.link_matrix import summarize_links
 from faults.errors import printable
@@ -100,7 +100,7 @@ COLUMNS = {
 NUMERIC_COLUMNS = ("pid", "term", "commit", "applied")
 
 
-def cluster_table(status: Mapping[str, Any], *, with_events: bool = False) -> RenderableType:
+def cluster_table(status: ClusterStatus, *, with_events: bool = False) -> RenderableType:
     """Render a response of the `status` command: nodes, applications, faults, alerts and, optionally, recent events."""
     rows = status["nodes"]
     parts: list[RenderableType] = [_node_table(rows)]
@@ -108,56 +108,56 @@ def cluster_table(status: Mapping[str, Any], *, with_events: bool = False) -> Re
         parts.insert(0, Text(f"test: {test}"))
     if split_brain := describe_split_brain(status):
         parts.append(split_brain)
-    parts += [f"{found['words']} (for {found['for_s']} s so far)" for found in status.get("disagreements", ())]
-    if shards := status.get("shards"):
+    parts += [f"{found['words']} (for {found['for_s']} s so far)" for found in status["disagreements"]]
+    if shards := status["shards"]:
         leaders = ", ".join(f"{leader or 'nobody'} leads {key}" for key, leader in shards.items())
         parts.append(f"shard leaders, by a sample key: {leaders}")
     parts += _other_addresses(rows)
-    parts += map(_application_line, status.get("applications", ()))
-    parts += [Text(f"{row['node']} runs {row['version']}") for row in rows if row.get("version")]
+    parts += map(_application_line, status["applications"])
+    parts += [Text(f"{row['node']} runs {row['version']}") for row in rows if row["version"]]
     for row in rows:
-        parts += [f"{row['node']} is {fault}" for fault in row.get("faults", ())]
-    parts += [f"waiting: {fault}" for fault in status.get("waiting", ())]
+        parts += [f"{row['node']} is {fault}" for fault in row["faults"]]
+    parts += [f"waiting: {fault}" for fault in status["waiting"]]
     parts.append(FaultyLinks(status))
-    if status.get("prometheus"):
+    if status["prometheus"]:
         parts.append(f"Prometheus: {status['prometheus']}")
-    parts += [Text.assemble((alert["alert"], ALERT_STYLE), f": {alert['words']}") for alert in status.get("alerts", ())]
+    parts += [Text.assemble((alert["alert"], ALERT_STYLE), f": {alert['words']}") for alert in status["alerts"]]
     if with_events:
         parts += [_event_line(*event) for event in status["events"][-EVENTS_SHOWN:]]
     return Group(*parts)
 
 
-def describe_split_brain(status: Mapping[str, Any]) -> str:
+def describe_split_brain(status: ClusterStatus) -> str:
     """Name the nodes that report that they lead, if there are several in a system with one leader. Else return ""."""
     leaders = [row["node"] for row in status["nodes"] if row["role"] == "Leader"]
-    if len(leaders) < 2 or not status.get("has_one_leader"):
+    if len(leaders) < 2 or not status["has_one_leader"]:
         return ""
     quantifier = "both" if len(leaders) == 2 else "all"
     return f"{listed(leaders)} {quantifier} report that they lead"
 
 
-def _other_addresses(rows: Iterable[Mapping[str, Any]]) -> list[Text]:
+def _other_addresses(rows: Iterable[NodeRow]) -> list[Text]:
     """Return a line for each client port besides the main one, listing that port's address on every node."""
     by_port: dict[str, list[str]] = defaultdict(list)
     for row in rows:
-        for port, address in row.get("other_addresses", {}).items():
+        for port, address in row["other_addresses"].items():
             by_port[port].append(f"{row['node']} {address}")
     return [Text(f"port {port}: {', '.join(addresses)}") for port, addresses in by_port.items()]
 
 
-def _application_line(row: Mapping[str, Any]) -> Text:
+def _application_line(row: ApplicationRow) -> Text:
     state = Text(row["state"], ROLE_COLOURS.get(row["state"], ""))
     detail = f"pid {row['pid']}" if row["pid"] else f"exit status {row['exit_code']}"
     return Text.assemble(f"application {row['name']}: ", state, ", ".join([f" ({detail})", *row["faults"]]))
 
 
-def _node_table(rows: Iterable[Mapping[str, Any]]) -> Table:
+def _node_table(rows: Iterable[NodeRow]) -> Table:
     table = Table(box=None, pad_edge=False)
     for heading in COLUMNS:
         table.add_column(heading, justify="right" if heading in NUMERIC_COLUMNS else "left", no_wrap=True)
     for row in rows:
         role = _role_of(row)
-        cells = {
+        cells: dict[str, object] = {
             **row,
             "address": row["http"] or row["address"],
             "role": f"[{ROLE_COLOURS.get(role, 'white')}]{escape(role)}[/]",
@@ -170,7 +170,7 @@ def _event_line(at_s: float, subject: str, text: str) -> Text:
     return Text(f"{at_s:9.2f}  {subject:5}  {text}", style="dim", no_wrap=True, overflow="ellipsis")
 
 
-def _role_of(row: Mapping[str, Any]) -> str:
+def _role_of(row: NodeRow) -> str:
     if row["role"]:
         return str(row["role"])
     return "no response" if row["state"] == "running" else str(row["state"])
@@ -180,7 +180,7 @@ def _role_of(row: Mapping[str, Any]) -> str:
 class FaultyLinks:
     """A rich renderable that shows the partition and a matrix of other link faults, fitted to the terminal's width."""
 
-    status: Mapping[str, Any]
+    status: ClusterStatus
 
     def __rich_console__(self, out: Console, options: ConsoleOptions) -> RenderResult:
         nodes = [row["node"] for row in self.status["nodes"]]

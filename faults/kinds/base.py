@@ -192,6 +192,8 @@ class Fault(Action, frozen=True, kw_only=True):
 
     IS_INSTANT: ClassVar[bool] = False
     """Whether the fault ends as soon as it has begun."""
+    IS_IDEMPOTENT: ClassVar[bool] = False
+    """Whether repeating the active fault changes nothing. A second `Strand`, for one, silences new connections."""
 
     def __str__(self) -> str:
         if not self.on:

@@ -122,6 +122,7 @@ class Cut(OnLinks, frozen=True, kw_only=True):
     port: str = ""
     """The name of the only port to cut, as in the system config's [ports]. By default, all are cut."""
 
+    IS_IDEMPOTENT = True
     BEGAN = "lost the links"
     kind = "cut"
 
@@ -212,6 +213,7 @@ class Delay(OnLinks, frozen=True, kw_only=True):
     latency_ms: Milliseconds
     jitter_ms: Milliseconds = 0
 
+    IS_IDEMPOTENT = True
     BEGAN = "had slow links"
     kind = "delay"
 
@@ -240,6 +242,7 @@ class Bandwidth(OnLinks, frozen=True, kw_only=True):
 
     rate_kib_s: Annotated[int, msgspec.Meta(ge=1, le=1_048_576)]
 
+    IS_IDEMPOTENT = True
     BEGAN = "had limited links"
     kind = "bandwidth"
 
@@ -345,6 +348,7 @@ class PacketLoss(OnLinks, frozen=True, kw_only=True):
 
     loss: Annotated[float, msgspec.Meta(gt=0, le=1)]
 
+    IS_IDEMPOTENT = True
     BEGAN = "had lossy links"
     kind = "packet_loss"
 

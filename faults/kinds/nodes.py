@@ -294,6 +294,7 @@ class Pause(NodeFault, frozen=True):
     node: Names
     """One node, or several that are paused at one instant."""
 
+    IS_IDEMPOTENT = True
     kind = "pause"
     state = "paused"
     effect = NodeState(paused=True)
@@ -342,6 +343,7 @@ class SlowDisk(DiskFault, frozen=True):
 
     latency_ms: Milliseconds
 
+    IS_IDEMPOTENT = True
     COUNTER = "slow"
     OUTLASTS_RESTART = True
     kind = "slow_disk"
@@ -432,6 +434,7 @@ class ClockJump(NodeFault, frozen=True):
     node: Name
     offset_s: Annotated[int, msgspec.Meta(ge=-(10**9), le=10**9)]
 
+    IS_IDEMPOTENT = True
     OUTLASTS_RESTART = True
     kind = "clock_jump"
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from rich.filesize import decimal
 
 from bench.control import registry
-from bench.control.client import find, send_command
+from bench.control.client import find, request_status
 from bench.control.registry import DEFAULT_NAME
 from bench.core.verdict import CheckResult, Verdict, combined, distinct_violations, signature
 from bench.replays import interactive
@@ -109,7 +109,7 @@ def _leaders_note(run: StoredRun) -> str:
     if name is None:
         return ""
     try:
-        split_brain = describe_split_brain(send_command(name, "status"))
+        split_brain = describe_split_brain(request_status(name))
     except UserError as error:
         return f"note: cannot tell which nodes lead now: {error}"
     if not split_brain:

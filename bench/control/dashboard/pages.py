@@ -119,7 +119,7 @@ def cluster_blueprint(cluster: LiveCluster, commands: Commands, pages: OpenPages
     @blueprint.get("/poll")
     def poll() -> Response:
         page = request.args.get("page", "")
-        current = status() if pages.admit(page) else {}
+        current = dict(status()) if pages.admit(page) else {}
         if pages.admit(page):  # Again, because the status can take seconds.
             body = {**current, "events": commands.feed.after(request.args.get("after", 0, int))}
         else:

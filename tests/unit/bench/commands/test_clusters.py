@@ -102,7 +102,7 @@ def test_check_notes_two_leaders_and_keeps_its_verdict(
 
     rows = [{"node": "n1", "role": "Leader"}, {"node": "n3", "role": role}]
     statuses = {LONG_NAME: {"nodes": rows, "has_one_leader": True}}
-    monkeypatch.setattr(run_check, "send_command", lambda name, _command: statuses[name])
+    monkeypatch.setattr(run_check, "request_status", statuses.get)
     result = bench("check", str(clusters[LONG_NAME].folder))
     note = "note: n1 and n3 both report that they lead; to see whether data was lost, run `heal`"
     assert result.output.count(note) == expected_notes

@@ -206,7 +206,8 @@ def test_one_way_cut_affects_only_source_to_target(
 def interactive(monkeypatch: pytest.MonkeyPatch) -> Interactive:
     """A function that runs a command line and returns its output, and the cluster on which it acts."""
     commands, cluster = simulated_commands()
-    monkeypatch.setattr("bench.commands.faults.send_command", lambda _, name, **body: send(commands, name, **body))
+    for module in "bench.commands.faults", "bench.control.client":
+        monkeypatch.setattr(f"{module}.send_command", lambda _, name, **body: send(commands, name, **body))
     return lambda line: CliRunner().invoke(cli, line.split(), catch_exceptions=False).output.strip(), cluster
 
 

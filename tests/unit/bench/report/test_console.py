@@ -3,12 +3,21 @@
 from __future__ import annotations
 
 import io
+from typing import Any, cast
 
 import pytest
-from rich.console import Console
+from rich.console import Console, RenderableType
 
+from bench.core.cluster_status import ClusterStatus, NodeRow
 from bench.report.console import cluster_table, console, print_lines
 from faults.links import peer_links
+
+
+def table_of(status: dict[str, Any]) -> RenderableType:
+    """Render a status whose other fields, and those of its nodes, are empty."""
+    rows = [dict.fromkeys(NodeRow.__annotations__, "") | {"other_addresses": {}} | row for row in status["nodes"]]
+    whole = dict.fromkeys(ClusterStatus.__annotations__, ()) | {"link_labels": {}} | status | {"nodes": rows}
+    return cluster_table(cast("ClusterStatus", whole))
 
 
 def render(nodes: int, short: dict[str, list[str]], width: int = 80, *, terminal: bool = True) -> list[str]:
@@ -23,7 +32,7 @@ def render(nodes: int, short: dict[str, list[str]], width: int = 80, *, terminal
     rows = [row | {"node": f"n{number}"} for number in range(1, nodes + 1)]
     out = io.StringIO()
     console = Console(file=out, width=width, force_terminal=terminal, color_system=None)
-    console.print(cluster_table({"nodes": rows, "link_labels": short}), soft_wrap=not terminal)
+    console.print(table_of({"nodes": rows, "link_labels": short}), soft_wrap=not terminal)
     return [line.rstrip() for line in out.getvalue().splitlines()]
 
 
@@ -53,7 +62,7 @@ def test_disk_fault_is_shown_below_nodes() -> None:
     out = io.StringIO()
     row = {"node": "n1", "pid": 1, "role": "Leader", "state": "running", "member": "voter", "term": 1}
     row |= {"commit_index": 1, "applied_index": 1, "http": "h", "faults": ["slowed by 100 ms per fsync"]}
-    Console(file=out, width=80).print(cluster_table({"nodes": [row], "link_labels": {}}))
+    Console(file=out, width=80).print(table_of({"nodes": [row]}))
     assert out.getvalue().splitlines()[-1] == "n1 is slowed by 100 ms per fsync"
 
 
@@ -68,15 +77,15 @@ def test_markup_in_role_is_escaped() -> None:
     }
     row |= {"pid": 1, "commit_index": None, "applied_index": None}
     out = io.StringIO()
-    Console(file=out, width=200).print(cluster_table({"nodes": [row], "link_labels": {}}))
+    Console(file=out, width=200).print(table_of({"nodes": [row]}))
     assert out.getvalue().splitlines()[1].split() == ["n1", "1", "[standby]", "voter", "-", "-", "-", "x"]
 
 
 def test_prometheus_and_alerts_come_last() -> None:
     alert = {"alert": "KonsulNoLeader", "severity": "critical", "words": "nobody leads"}
-    status = {"nodes": [], "link_labels": {}, "prometheus": "http://127.0.0.1:9090", "alerts": [alert]}
+    status = {"nodes": [], "prometheus": "http://127.0.0.1:9090", "alerts": [alert]}
     out = io.StringIO()
-    Console(file=out, width=80).print(cluster_table(status))
+    Console(file=out, width=80).print(table_of(status))
     assert out.getvalue().splitlines()[-2:] == ["Prometheus: http://127.0.0.1:9090", "KonsulNoLeader: nobody leads"]
 
 
@@ -85,7 +94,7 @@ def test_unresponsive_node_shows_state_and_dashes() -> None:
     silent |= {"commit_index": None, "applied_index": None, "http": "h"}
     out = io.StringIO()
     rows = [{**silent, "state": state} for state in ("running", "paused", "down")]
-    Console(file=out, width=80).print(cluster_table({"nodes": rows, "link_labels": {}}))
+    Console(file=out, width=80).print(table_of({"nodes": rows}))
     cells = [line.split() for line in out.getvalue().splitlines()[1:]]
     dashes = ["-"] * 4
     assert cells == [["n1", "-", *role.split(), *dashes, "h"] for role in ("no response", "paused", "down")]
@@ -104,7 +113,7 @@ def test_several_leaders_get_a_note_unless_sharded(roles: str, has_one_leader: b
     row = dict.fromkeys(("pid", "member", "term", "commit_index", "applied_index"), 1) | {"http": "h"}
     rows = [{**row, "node": f"n{number}", "role": role} for number, role in enumerate(roles.split(), 1)]
     out = io.StringIO()
-    Console(file=out).print(cluster_table({"nodes": rows, "link_labels": {}, "has_one_leader": has_one_leader}))
+    Console(file=out).print(table_of({"nodes": rows, "has_one_leader": has_one_leader}))
     assert out.getvalue().splitlines()[4:] == notes
 
 
