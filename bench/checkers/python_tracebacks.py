@@ -28,7 +28,8 @@ FRAME = re.compile(
     r'(?P<prefix>.*?)(?: +\| )?  File "(?P<folder>.*/)?(?P<file>.*)", line (?P<line>\d+), in (?P<function>\S+)'
 )
 STANDARD_LIBRARY = re.compile(r".*/lib(64)?/python3[.\dt]*/(?!\w+-packages/)|<frozen ")
-INSTALLED_PACKAGE = re.compile(r".*/\w+-packages/")
+NOT_THE_PROGRAM = (STANDARD_LIBRARY, re.compile("<"), re.compile(r".*/\w+-packages/"))
+"""The files of the standard library, of generated code and of installed packages, from the least telling."""
 GROUP_MARGIN = re.compile(r"^ +\|( |$)")
 GROUP_RULE = re.compile(r" +(?P<opens>\+-)?\+-{16}(?P<closes>-{20})?")
 """The line above each member of an exception group, or below the last one."""
@@ -99,7 +100,7 @@ class _Traceback:
     source: str = ""
     """The code that is quoted for that frame."""
     place: str = ""
-    """The program's last frame so far. Without one, a package's frame stands in, and then the standard library's."""
+    """The program's last frame so far. Without one, the most telling other frame stands in."""
     place_rank: int = 0
     awaits_statement: bool = False
     """Whether the next line of source belongs to `place`."""
@@ -116,7 +117,7 @@ class _Traceback:
         self.frame = f"{frame['file']} {frame['function']}"
         self.source = ""
         path = f"{frame['folder'] or ''}{frame['file']}"
-        rank = 0 if STANDARD_LIBRARY.match(path) else 1 if INSTALLED_PACKAGE.match(path) else 2
+        rank = next((rank for rank, kind in enumerate(NOT_THE_PROGRAM) if kind.match(path)), len(NOT_THE_PROGRAM))
         self.awaits_statement = rank >= self.place_rank
         if self.awaits_statement:
             self.place = f"{frame['file']}:{frame['line']}"

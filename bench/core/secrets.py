@@ -16,6 +16,8 @@ from itertools import pairwise
 from typing import NamedTuple
 from urllib.parse import quote, quote_plus, unquote
 
+from bench.core.values import as_ascii, visible
+
 REDACTED = "REDACTED"
 MIN_CHARS = 3
 WORD_CHARS = 8
@@ -126,6 +128,7 @@ def spellings(secret: str) -> set[str]:
         once = json.dumps(secret, ensure_ascii=is_ascii)[1:-1]
         in_go = re.sub("[<>&]", lambda match: f"\\u{ord(match[0]):04x}", once)
         found |= {once, in_go, json.dumps(once, ensure_ascii=is_ascii)[1:-1]}
+    found |= {*map(visible, found), *(visible(as_ascii(form)) for form in found)}  # As the bench shows a value.
     parts = {*secret.splitlines(), data.hex(), base64.b64encode(data).decode()}
     for offset in range(3):  # Within a longer text, the characters at both ends also depend on their neighbours.
         encoded = base64.b64encode(bytes(offset) + data).decode()

@@ -18,6 +18,7 @@ from bench.core.analysis.other_clients import UnrecordedWrites
 from bench.core.analysis.periods import last_correct_s
 from bench.core.checker import AnyCheck, Reads, Use
 from bench.core.evidence import Evidence
+from bench.core.text.phrases import in_run
 from bench.core.timeline import FaultBegan
 from bench.core.verdict import CheckResult, Remedy, Verdict, Visibility
 from bench.verdicts.table import BUILT_IN, checker_of, checks_of_other_workloads, is_user_check
@@ -35,12 +36,14 @@ def revised_results(checks: Iterable[AnyCheck], evidence: Evidence, run: RunChec
     without_data = [NO_DATA] if is_without_data(evidence) else []
     omitted = (Reads.VALUES, Reads.SERVICE) if without_data else ()
     checks = [check for check in checks if checker_of(check).reads not in omitted]
-    results = [
-        *_results_of(checks, evidence, run),
-        *map(_with_workload_remedy, _results_of(checks_of_other_workloads(checks, evidence), evidence, run)),
-        *without_data,
-        *_results_of((checker.check for checker in BUILT_IN.values() if checker.use is Use.NOTICE), evidence, run),
-    ]
+    notices = (checker.check for checker in BUILT_IN.values() if checker.use is Use.NOTICE)
+    with in_run(evidence.history):
+        results = [
+            *_results_of(checks, evidence, run),
+            *map(_with_workload_remedy, _results_of(checks_of_other_workloads(checks, evidence), evidence, run)),
+            *without_data,
+            *_results_of(notices, evidence, run),
+        ]
     noted = [with_notes(result, evidence) for result in _with_earliest_first(results, evidence)]
     linked = [unless_client_error(result, evidence) for result in with_secondary_outage(noted, evidence)]
     return tuple(with_unread_data(with_other_anomalies(linked), evidence))

@@ -87,20 +87,13 @@ class Call(NamedTuple):
 
 
 def format_value(value: Any) -> str:
-    return formatted(value, _as_edn, MAX_VALUE_CHARS)
-
-
-def _as_edn(value: Any) -> str:
-    try:
-        return text(value)
-    except Exception as error:  # noqa: BLE001  A user's state can raise anything.
-        return f"unprintable: {type(error).__name__}"
+    return formatted(value, text, MAX_VALUE_CHARS)
 
 
 def compared_calls(calls: Iterable[Call], *states: Any) -> AbstractContextManager[None]:
     """Return a block in which the keys and values of these calls and states show how they differ from each other."""
     parts = (part for call in calls for part in (call.key, call.value, call.response))
-    return compared_with([*parts, *states], _as_edn)
+    return compared_with([*parts, *states], text)
 
 
 CallsByObject = Mapping[str, Sequence[Call]]

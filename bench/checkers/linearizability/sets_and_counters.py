@@ -11,7 +11,17 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from bench.checkers.linearizability.checker import Budget, LinearizabilityResult, check_linearizable, why_malformed
-from bench.checkers.linearizability.models import READS, Call, Model, amount, by_key, counter, format_value, set_model
+from bench.checkers.linearizability.models import (
+    READS,
+    Call,
+    Model,
+    amount,
+    by_key,
+    compared_calls,
+    counter,
+    format_value,
+    set_model,
+)
 from bench.core.verdict import Verdict
 from faults.phrases import counted
 
@@ -47,7 +57,11 @@ def check_in_one_pass(
         adds = [call for call in part if call.function not in READS]
         reads = [call for call in part if call.function in READS and call.known]
         if violation := next(find_violations(adds, reads), None):
-            reason, involved = violation
+            _, involved = violation
+            with compared_calls(
+                [*adds, *involved]
+            ):  # Too slow for a valid history, so only the reason is worded again.
+                reason, _ = next(find_violations(adds, reads))
             return LinearizabilityResult(Verdict.INVALID, reason, involved=involved)
         covered_of_key = find_covered(adds, reads)
         covered += covered_of_key

@@ -1,7 +1,9 @@
 """The linearizability check of a history from another tool."""
 
+import math
 import sys
 import traceback
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
 
 from bench.checkers.linearizability.calls import BUDGET, describe_call
@@ -31,7 +33,8 @@ KNOSSOS = "note: Knossos accepts every read of nil, so it misses this; here, nil
 """The source is `CASRegister` in knossos.model."""
 MAELSTROM = "note: Maelstrom checks only the final reads of a counter, so it misses this; here, every read counts"
 """The source is maelstrom.workload.pn-counter."""
-JEPSEN_SET = "note: by default, Jepsen accepts a set's stale reads and the element of a failed add, so it may miss this"
+JEPSEN_SET = "note: Jepsen's set checker reads only the final set, so it misses this; here, every read counts"
+"""The source is `set` in jepsen.checker."""
 
 
 def check_readings(readings: Sequence[list[Call]], model: Model, seconds: float) -> tuple[Verdict, str, Iterable[str]]:
@@ -69,10 +72,8 @@ def check_reading(calls: list[Call], model: Model, seconds: float) -> tuple[Verd
         reason += "; for another first value, pass --model register --initial VALUE"
     if found and is_register and _needs_read_of_nil(found.call, calls, model):
         details = [*details, KNOSSOS]
-    elif result.verdict is Verdict.INVALID and model is counter and _is_before_final_read(result, calls):
-        details = [*details, MAELSTROM]
-    elif result.verdict is Verdict.INVALID and model is set_model and not result.reason.startswith("lost"):
-        details = [*details, JEPSEN_SET]
+    elif result.verdict is Verdict.INVALID and model in (counter, set_model) and _has_right_final_reads(calls, model):
+        details = [*details, MAELSTROM if model is counter else JEPSEN_SET]
     return result.verdict, reason, details
 
 
@@ -92,11 +93,17 @@ def _needs_read_of_nil(wrong: Call, calls: Iterable[Call], model: Model) -> bool
     return check_linearizable(prefix, model, BUDGET).verdict is Verdict.VALID
 
 
-def _is_before_final_read(result: LinearizabilityResult, calls: Iterable[Call]) -> bool:
-    """Return whether the client of the wrong read has read again."""
-    wrong = result.counterexample.call if result.counterexample else result.involved[-1]
-    later = (call for call in calls if call.client == wrong.client and call.invoked_s > wrong.invoked_s)
-    return any(call.function in READS for call in later)
+def _has_right_final_reads(calls: Sequence[Call], model: Model) -> bool:
+    """Return whether the history is valid with only its final reads: the last of a set, or of each counter's client."""
+    changed_s: dict[str | None, float] = defaultdict(lambda: -math.inf)
+    for call in calls:
+        if call.function not in READS:
+            changed_s[call.key] = max(changed_s[call.key], call.completed_s if call.known else call.invoked_s)
+    reads = (call for call in calls if call.function in READS and call.known and call.invoked_s > changed_s[call.key])
+    final = {(read.key, read.client if model is counter else None): read for read in reads}
+    changes = (call for call in calls if call.function not in READS)
+    result = check_in_one_pass([*changes, *final.values()], model, BUDGET)
+    return result is not None and result.verdict is Verdict.VALID
 
 
 def _linearize(calls: list[Call], model: Model, seconds: float) -> LinearizabilityResult:

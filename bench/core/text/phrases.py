@@ -1,5 +1,6 @@
 """Short descriptions of requests, operations and the state of nodes, for display."""
 
+import itertools
 import math
 import re
 from collections import Counter, defaultdict
@@ -11,7 +12,7 @@ import msgspec
 
 from bench.core.analysis.periods import describe_state
 from bench.core.operations import Access, Operation, Outcome, Response
-from bench.core.values import compared_with, shown
+from bench.core.values import compared_with, shown, with_background
 from faults.links import Link
 from faults.phrases import listed
 
@@ -48,7 +49,16 @@ def cited_operation(op: Operation, cited: Iterable[Operation], objects: Sequence
 
 def compared(operations: Iterable[Operation]) -> AbstractContextManager[None]:
     """Return a block in which the keys and values of these operations show how they differ from each other."""
-    return compared_with(value for op in operations for value in (op.request, op.response.result))
+    return compared_with(_values_of(operations))
+
+
+def in_run(history: Iterable[Operation]) -> AbstractContextManager[None]:
+    """Return a block in which a long key or value also shows how it differs from the others of its run."""
+    return with_background(_values_of(history))
+
+
+def _values_of(operations: Iterable[Operation]) -> Iterator[object]:
+    return (value for op in operations for value in (op.request, op.response.result))
 
 
 def focused(op: Operation, objects: Sequence[str]) -> Operation:
@@ -90,9 +100,10 @@ def outcome_counts(operations: Sequence[Operation]) -> str:
 
 
 def _result_text(result: object) -> str:
-    if isinstance(result, dict):
-        pairs = (_pair(name, value) for name, value in result.items())
-        return ", ".join(pairs) if len(result) <= MAX_KEYS_SHOWN else f"{len(result)} values"
+    if isinstance(result, dict) and 0 < len(result) <= MAX_KEYS_SHOWN:
+        return ", ".join(itertools.starmap(_pair, result.items()))
+    if isinstance(result, dict) and all(isinstance(value, str | None) for value in result.values()):
+        return f"{len(result)} values"
     return "" if result is None else shown(result)
 
 

@@ -5,7 +5,7 @@ A backslash does not stop GitHub from making a mention, a link or an emoji of a 
 
 import re
 
-MARKUP = re.compile(r"[\\`*<>\[\]&~|$@#]|(?<![^\W_])_|_(?![^\W_])|://|www\.|:[\w+-]+:")
+MARKUP = re.compile(r"[\\`*<>\[\]&~|$@#]|(?<![^\W_])_|_(?![^\W_])|://|www\.|:[\w+-]+:|\bGH-\d")
 """Underscores within a word are no markup."""
 BLOCK_START = re.compile(r"[-+=]+|\d+[.)]")
 

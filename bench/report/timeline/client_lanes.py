@@ -63,9 +63,9 @@ class ClientLanes:
         """Yield the clients' chart lanes. `individual` indexes the `background` operations that get their own bars."""
         cited = sorted(self.cited, key=lambda cited: _key(cited[0]) == self._wrong)
         chosen = {id(self.background[index]): self.background[index] for index in individual}
-        with phrases.compared(op for op, _ in cited):  # With more values, others could displace their difference.
+        with phrases.in_run(self._evidence.history), phrases.compared(op for op, _ in cited):
             lanes = [self._own_lane(op, Group.EVIDENCE, note) for op, note in cited]
-            with phrases.compared([*self.scripted, *chosen.values()]):
+            with phrases.compared([*self.scripted, *chosen.values()]):  # They could displace the cited difference.
                 lanes += [self._own_lane(op, Group.SCENARIO) for op in self.scripted]
                 for row in _rows(self.background):
                     lanes.append(Lane(group=Group.CLIENTS, name=_row_label(row), spans=tuple(self._bars(row, chosen))))

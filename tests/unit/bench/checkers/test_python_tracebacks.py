@@ -247,7 +247,8 @@ def test_records_have_no_secrets_and_few_repeats() -> None:
 
 
 @pytest.mark.parametrize(
-    ("statement", "line"), [("assert position > 9", "AssertionError"), ("json.loads('{')", "JSONDecodeError")]
+    ("statement", "line"),
+    [("assert position > 9", "AssertionError"), ("json.loads('{')", "JSONDecodeError"), ("eval('x')", "NameError")],
 )
 def test_a_crash_names_the_innermost_statement_of_the_program(statement: str, line: str, tmp_path: Path) -> None:
     records = scan(output_of(f"def apply(position):\n    {statement}\nrun(apply, 4)", tmp_path))

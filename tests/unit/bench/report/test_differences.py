@@ -17,6 +17,8 @@ from bench.cluster.cluster import Cluster
 from bench.commands.check.history_file import check_readings
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Request, Response
+from bench.core.secrets import spellings
+from bench.core.text.phrases import in_run
 from bench.core.timeline import Probed
 from bench.core.values import compared_with, quoted, shown
 from bench.report import brief, terminal
@@ -26,6 +28,7 @@ from bench.report.export.assembly import export
 from bench.report.run_view import view_of
 from bench.report.timeline.client_lanes import ClientLanes
 from bench.workloads.key_value.requests import Get, Put
+from bench.workloads.transactions.checker import MicroAppend
 from tests.runs import run_test
 
 PIECES = (
@@ -122,6 +125,7 @@ PLACES: dict[str, Callable[[str], Operation]] = {
     "key": lambda text: operation(Get(text)),
     "result": lambda text: operation(Get("k"), text),
     "argument": lambda text: operation(Custom(text)),
+    "field of a result": lambda text: operation(Custom(1), {"a": text}),
     "part of a result": lambda text: operation(Custom(1), [1, {"a": text}]),
 }
 
@@ -162,6 +166,28 @@ def test_a_history_file_shows_how_a_read_differs_from_the_write() -> None:
 def test_a_text_has_quotes_only_if_it_needs_them(value: str, other: object, expected: str) -> None:
     with compared_with([value, other]):
         assert shown(value) == expected
+
+
+def test_a_long_key_differs_from_the_others_of_its_run() -> None:
+    keys = [f"{'x' * 50}{name}{'x' * 50}" for name in ("alice", "carol")]
+    history = [operation(Put(key, "1")) for key in keys]
+    with in_run(history):
+        assert "carol" in details(history[1:])[0]
+
+
+def test_a_value_that_cannot_be_printed_does_not_hide_its_violation() -> None:
+    deep: list[object] = []
+    for _ in range(5000):
+        deep = [deep]
+    assert "unprintable: RecursionError" in details([operation(Custom(deep), 10**5000)])[0]
+
+
+@pytest.mark.parametrize("secret", ["ab  Xk9battery", "contraseña-Xk9", "a\u00a0b'  Xk9\"é"])
+def test_every_escaped_form_of_a_secret_is_known_as_one(secret: str) -> None:
+    with compared_with([secret, unicodedata.normalize("NFD", secret)]):
+        looks = [shown(secret), quoted(secret), str(MicroAppend("k", secret))]
+    for look in looks:
+        assert any(form in look for form in spellings(secret)), look
 
 
 def test_any_text_stays_text_in_markdown() -> None:
