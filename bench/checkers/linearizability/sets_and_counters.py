@@ -224,6 +224,7 @@ def _counter_violations(adds: Sequence[Call], reads: Sequence[Call]) -> Violatio
         low = earlier_floors[UP] - invoked[DOWN]
         high = invoked[UP] - earlier_floors[DOWN]
         if not low <= value <= high:
-            yield f"{value} was read, but the changes and earlier reads allow only {low} to {high}", (call,)
+            allowed = low if low == high else f"{low} to {high}"
+            yield f"{value} was read, but the changes and earlier reads allow only {allowed}", (call,)
         floors[UP] = max(floors[UP], value + earlier_floors[DOWN])
         floors[DOWN] = max(floors[DOWN], earlier_floors[UP] - value)

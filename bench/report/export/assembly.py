@@ -104,6 +104,7 @@ def export(run: StoredRun, folder: Path, *, with_logs: bool = False, with_suspec
                 config,
                 _first_content(OWN, copies),
                 **replay._asdict(),
+                other_cases=[f"`{name}`" for name, _ in data.shrunk if name != store.SMALLEST],
                 builds=list(builds.values()),
                 unbuilt=unbuilt,
                 project=data.build.title if data.build else "",

@@ -7,16 +7,24 @@ import re
 
 MARKUP = re.compile(r"[\\`*<>\[\]&~|$@#]|(?<![^\W_])_|_(?![^\W_])|://|www\.|:[\w+-]+:|\bGH-\d")
 """Underscores within a word are no markup."""
+WORD = re.compile(r"""'(?:[^'\\]|\\.){0,500}'[,;:]?(?!\S)|\S+""")
+"""A word, or a value in quotes."""
 BLOCK_START = re.compile(r"[-+=]+|\d+[.)]")
 
 
 def inline(text: object) -> str:
     """Return the text for one line of a paragraph, a list or a heading. Words that could be markup become code."""
-    words = str(text).split()
-    return " ".join(
-        code(word) if MARKUP.search(word) or (position == 0 and BLOCK_START.fullmatch(word)) else word
-        for position, word in enumerate(words)
-    )
+    first, space, rest = " ".join(str(text).split()).partition(" ")
+    if BLOCK_START.fullmatch(first):
+        return f"{code(first)}{space}{WORD.sub(_literal, rest)}"
+    return WORD.sub(_literal, f"{first}{space}{rest}")
+
+
+def _literal(word: re.Match[str]) -> str:
+    if not MARKUP.search(word[0]):
+        return word[0]
+    bare = word[0].rstrip(",;")
+    return code(bare) + word[0].removeprefix(bare)
 
 
 def code(text: object) -> str:

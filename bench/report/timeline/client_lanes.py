@@ -42,6 +42,9 @@ class ClientLanes:
         self._from_s = from_s
         self._to_s = to_s
         references = violation.operations[-MAX_CITED:] if violation else ()
+        if violation and violation.since_s is not None and violation.at_s is not None:
+            # An outage's requests are only examples, and the first view may end before a late one.
+            references = tuple(cited for cited in references if cited.invoked_s <= violation.at_s)
         notes = {_key(cited): cited.note for cited in references}
         is_contradiction = violation is not None and violation.verdict is Verdict.INVALID
         self._objects = violation.objects if violation else ()

@@ -143,6 +143,7 @@ def test_violations_are_shown_one_at_a_time_and_the_earliest_first(open_report: 
     assert in_view(page, ".contradiction")
     find(page, "#violations :checked").send_keys(Keys.RIGHT)
     assert "n5 exited" in find(page, "header").text
+    assert find(page, "header").text.startswith("CRASH")
     assert not in_view(page, ".contradiction")
     assert find(page, "#moment").text == "118.000 s"
 

@@ -190,6 +190,10 @@ def test_every_escaped_form_of_a_secret_is_known_as_one(secret: str) -> None:
         assert any(form in look for form in spellings(secret)), look
 
 
+def test_a_quoted_value_is_one_piece_of_code_in_markdown() -> None:
+    assert markdown.inline("n1<->n2, k = 'a <b> c', n_1 won") == "`n1<->n2`, k = `'a <b> c'`, n_1 won"
+
+
 def test_any_text_stays_text_in_markdown() -> None:
     for seed in SEEDS:
         for text in similar_texts(seed):

@@ -237,6 +237,14 @@ def test_cited_operations_get_own_lanes_with_notes() -> None:
     assert drawn(result).count('class="contradiction"') == 1
 
 
+def test_an_outage_has_no_lane_for_a_request_after_its_deadline() -> None:
+    early, late = put(3.0), put(8.0, client=1)
+    cited = OperationRef(early.client, 3.0), OperationRef(late.client, 8.0)
+    outage = CheckResult("check", Verdict.OUTAGE, "no writes", 4.0, since_s=2.0, operations=cited)
+    result = chart(ScenarioEnded(9.0), history=(early, late), violation=outage)
+    assert list(lanes(result, Group.EVIDENCE)) == [f"client {early.client}"]
+
+
 def test_scenario_operations_get_labelled_lanes() -> None:
     result = chart(ScenarioEnded(9.0), history=(put(1.0), put(2.0, client=1, value="w"), *busy(2, 3.0)))
     shown = [lane.spans[0].label for lane in result.lanes if lane.group is Group.SCENARIO]
