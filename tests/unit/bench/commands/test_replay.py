@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -13,8 +14,11 @@ from bench.core.case import Case, NodeSettings, Settings
 from bench.core.schedule import Clients, Schedule
 from bench.core.verdict import Visibility
 from bench.runs import store
+from bench.search import case_runner
 from faults.kinds import Kill
+from tests.round_cases import FAILING, case_of
 from tests.unit.bench.commands.refusals import status_of_error
+from tests.unit.bench.searches import simulate_clusters
 
 NODES = ("n1", "n2", "n3")
 CASE = Case(
@@ -94,3 +98,15 @@ def test_a_schedule_becomes_a_test(pytester: pytest.Pytester, monkeypatch: pytes
     pytester.makepyfile(bench("show", write_case(CASE, pytester.path), "--as-test").stdout)
     result = pytester.runpytest("--disable-plugin-autoload", "-p", "bench.pytest_plugin")
     result.stdout.fnmatch_lines(["INVALID *", "*1 failed*"])
+
+
+@pytest.mark.parametrize("options", [["--diagnose"], []])
+def test_a_live_replay_diagnoses_only_on_request(
+    options: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    simulate_clusters(monkeypatch)
+    run_case = Mock(wraps=vars(case_runner)["run_case"])
+    monkeypatch.setattr(case_runner, "run_case", run_case)
+    case = case_of(FAILING, seeded_bug="ack_on_append")
+    assert bench("replay", write_case(case, tmp_path), "--backend", "live", *options).exit_code == 1
+    assert run_case.call_args.kwargs["diagnose"] == bool(options)

@@ -95,12 +95,17 @@ def test_install_runs_in_its_final_folder(tmp_path: Path, monkeypatch: pytest.Mo
 
 def test_unfinished_or_deleted_version_is_installed_afresh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
-    command = f"sh -ec 'mkdir bin; test -e {tmp_path}/online || kill -KILL $$'"
+    command = f"sh -ec 'mkdir bin; test -e {tmp_path}/online || kill -KILL $$; touch bin/db'"
     with pytest.raises(UserError, match="sh was killed"):
         install(command, "1")
     (tmp_path / "online").touch()
-    shutil.rmtree(install(command, "1"))
-    assert (install(command, "1") / "bin").is_dir()
+    release = install(command, "1")
+    assert (release / "bin/db").exists()
+    shutil.rmtree(release)
+    assert (install(command, "1") / "bin/db").exists()
+    shutil.rmtree(release.parent)
+    (release / "bin").mkdir(parents=True)  # As a bench leaves it that is killed during the installation.
+    assert (install(command, "1") / "bin/db").exists()
 
 
 @pytest.mark.parametrize(("described", "option", "size"), [(6, None, 6), (2, None, 3), (6, 4, 4)])
