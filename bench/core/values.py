@@ -80,10 +80,11 @@ class _Comparison:
         """Return the texts that are longer than `limit`, by their ends."""
         if limit not in self._by_ends:
             part = limit // PARTS
-            self._by_ends[limit] = groups = defaultdict(list)
+            groups = defaultdict(list)
             for text in self.texts:
                 if len(text) > limit:
                     groups[text[:part], text[-part:]].append(text)
+            self._by_ends[limit] = groups
         return self._by_ends[limit]
 
     @cached_property

@@ -66,7 +66,7 @@ def test_background_clients_send_at_the_given_rate(monkeypatch: pytest.MonkeyPat
 
 def spec_of_up(options: str, monkeypatch: pytest.MonkeyPatch) -> RunSpec:
     """Return the run that `up` would start."""
-    specs = []
+    specs: list[RunSpec] = []
     monkeypatch.setattr(up, "_prepare", lambda _: 0.0)
     monkeypatch.setattr(up, "_run", lambda spec, *_, **__: specs.append(spec))
     invoke(f"up 3 {options}")
