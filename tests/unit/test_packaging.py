@@ -20,7 +20,12 @@ from tools.wheel import rewrite
 
 PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 OWN = ("bench", "faults", "findings", "node", "raft_bench", "tests", "tools")
-DISTRIBUTIONS = {"_pytest": "pytest", "nats": "nats-py", "toxiproxy": "toxiproxy-python"}
+DISTRIBUTIONS = {
+    "_pytest": "pytest",
+    "markdown_it": "markdown-it-py",
+    "nats": "nats-py",
+    "toxiproxy": "toxiproxy-python",
+}
 """The distributions whose name is not that of their module."""
 
 
@@ -83,7 +88,7 @@ def test_the_runtime_is_pinned_without_development_tools() -> None:
     assert pinned >= names_of([*PYPROJECT["project"]["dependencies"], *group("test")])
     assert pinned >= {"multiprocessing-logging", "flask", "requests", "prometheus-client", "psutil", "toxiproxy-python"}
     assert pinned >= {"pytest", "pytest-xdist"}
-    assert pinned & names_of(group("dev")) == names_of(group("test"))
+    assert pinned & names_of(group("dev")) == names_of(group("test")) | {"markdown-it-py"}  # Rich needs it too.
 
 
 def test_the_development_tools_are_pinned_with_the_same_runtime() -> None:

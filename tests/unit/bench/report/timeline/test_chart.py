@@ -242,7 +242,7 @@ def test_an_outage_has_no_lane_for_a_request_after_its_deadline() -> None:
     cited = OperationRef(early.client, 3.0), OperationRef(late.client, 8.0)
     outage = CheckResult("check", Verdict.OUTAGE, "no writes", 4.0, since_s=2.0, operations=cited)
     result = chart(ScenarioEnded(9.0), history=(early, late), violation=outage)
-    assert list(lanes(result, Group.EVIDENCE)) == [f"client {early.client}"]
+    assert list(lanes(result, Group.EVIDENCE)) == ["outage", f"client {early.client}"]
 
 
 def test_scenario_operations_get_labelled_lanes() -> None:

@@ -117,7 +117,7 @@ def test_a_search_with_a_finding_explains_it_at_once_and_ends_with_one_screen(op
     assert Path(page).samefile(document["page"])
     assert re.search("before you change the code: .* shrink ", last)
     assert "(shrunk)" not in bench(tmp_path, "runs").output
-    assert worst["reason"] in html.unescape(Path(document["page"]).read_text())
+    assert worst["reason"].removeprefix("lost write: ") in html.unescape(Path(document["page"]).read_text())
 
 
 @pytest.mark.parametrize("options", ["--no-shrink --verbose", "--shrink-for 1m"])

@@ -8,7 +8,7 @@ from types import ModuleType, SimpleNamespace
 
 import pytest
 
-from bench.checkers.python_tracebacks import LoggedException, TracebackReader
+from bench.checkers.python_tracebacks import TracebackReader
 from bench.systems.bundled.module import close_write_end, drain_log, multiprocessing_logging, run_module
 from faults.processes.managed import launch
 from faults.processes.private_multiprocessing import CONTEXT
@@ -37,7 +37,7 @@ def test_the_last_line_of_a_node_that_aborts_arrives(tmp_path: Path, caplog: pyt
 
 def test_a_dead_thread_reaches_the_log(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     exceptions = TracebackReader().read(messages_of(node_with_dead_thread, tmp_path, caplog))
-    assert list(exceptions) == [LoggedException("IndexError: pop from empty list", "worker")]
+    assert [(found.line, found.thread) for found in exceptions] == [("IndexError: pop from empty list", "worker")]
 
 
 def test_log_queues_use_forkserver_context() -> None:
