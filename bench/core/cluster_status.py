@@ -30,7 +30,7 @@ class NodeRow(ProgramRow):
     http: str | None
     address: str
     other_addresses: dict[str, str]
-    """By the name of the port."""
+    """The addresses of its further client ports, by name."""
     folder: str
 
 

@@ -1,4 +1,4 @@
-"""The checks of liveness, which report an OUTAGE, or UNKNOWN if too little was served to tell.
+"""The liveness checks, and the wording of an OUTAGE.
 
 * `liveness`: a healthy majority serves requests, and the cluster recovers from its faults. `service` says when that is
   due, and `client_links` when a fault on a client's link excuses it.
