@@ -6,7 +6,6 @@ project sets one of the options or has a test that uses a cluster.
 
 from __future__ import annotations
 
-import inspect
 import os
 import sys
 import traceback
@@ -285,7 +284,7 @@ def _start(
     arguments = _cluster_arguments(request, system, seed, *nodes, **overrides)
     attempt = request.config.stash.get(ATTEMPT, None)
     if attempt:
-        caller = Path(inspect.stack(0)[1].filename)
+        caller = Path(sys._getframe(1).f_code.co_filename)  # noqa: SLF001  `inspect.stack` scans every module.
         is_shared_fixture = IS_RUNNING not in request.node.stash and caller.name != request.node.path.name
         if is_shared_fixture or caller.name == "conftest.py":
             attempt.suite_arguments.append(overrides)

@@ -6,6 +6,7 @@ import sys
 import sysconfig
 import textwrap
 import traceback
+from functools import cache
 from pathlib import Path
 
 from bench.core.errors import UnsupportedError, WaitTimeoutError
@@ -146,7 +147,7 @@ def _is_library(filename: str) -> bool:
     """Return whether the file is neither bench code nor user code. The bench may itself be in site-packages."""
     if filename.endswith(CYTHON_SUFFIXES):
         return True
-    folders = set(Path(filename).resolve().parents)
+    folders = _folders_of(Path(filename).absolute())
     return _is_glue(filename) or (bool(folders & LIBRARIES) and folders.isdisjoint((*OWN_PACKAGES, FINDINGS)))
 
 
@@ -157,6 +158,13 @@ def _is_glue(filename: str) -> bool:
 def _is_user_file(filename: str) -> bool:
     if _is_glue(filename):
         return False
-    file = Path(filename).resolve()
-    is_built_in_test = file.parent == BUILT_IN_SCENARIOS and file.name.startswith("test_")
-    return is_built_in_test or not any(package in file.parents for package in OWN_PACKAGES)
+    file = Path(filename).absolute()
+    folders = _folders_of(file)
+    is_built_in_test = BUILT_IN_SCENARIOS in folders and file.name.startswith("test_")
+    return is_built_in_test or folders.isdisjoint(OWN_PACKAGES)
+
+
+@cache
+def _folders_of(file: Path) -> frozenset[Path]:
+    """Return the real folders above an absolute path. Each traceback has dozens of frames, mostly in the same files."""
+    return frozenset(file.resolve().parents)
