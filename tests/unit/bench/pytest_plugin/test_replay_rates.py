@@ -28,6 +28,12 @@ def is_right(cluster):
 """
 
 
+@pytest.fixture(autouse=True)
+def short_measurements(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Most of these bugs occur in every attempt, and a build without them would use up the whole measurement."""
+    monkeypatch.setattr("bench.replays.reproduction.MEASURING_ATTEMPTS", {"simulated": 6})
+
+
 def measured(project: Project, *options: str, **modules: str) -> None:
     project.write(**{"app": ALWAYS} | modules)
     project.fail(*options)

@@ -2,7 +2,6 @@
 
 import json
 import random
-import re
 import string
 from pathlib import Path
 from typing import Any
@@ -134,7 +133,8 @@ def test_no_file_has_a_secret_and_the_anomaly_is_the_same(
     export(run.stored, tmp_path / "bug", with_logs=bool(seed % 2))
 
     pieces = {word[start : start + 6] for word in words for start in range(len(word) - 5)}
-    assert re.findall("|".join(pieces), all_text(tmp_path / "bug")) == []
+    exported = " ".join(set(all_text(tmp_path / "bug").split()))  # Most words repeat, and no piece has a space.
+    assert [piece for piece in pieces if piece in exported] == []
     violation = first_violation(checking.recheck(store.read(tmp_path / "bug")).all)
     assert violation is not None
     assert (violation.verdict, violation.anomaly) == (Verdict.INVALID, run.decisive.anomaly)

@@ -64,20 +64,16 @@ def test_a_system_gets_as_much_as_it_supports(name: str, lacking: tuple[str, ...
     assert {op.request.function for op in run.stored.evidence().history}.isdisjoint(lacking)
 
 
-def test_a_node_that_cannot_install_a_large_snapshot_is_not_cured_by_a_smaller_one(
+def test_a_refused_large_snapshot_is_an_outage_that_names_its_size_and_that_no_smaller_one_cures(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     snapshot_bugs.refuse_large_snapshots(monkeypatch)
-    assert run_round("large_snapshot", tmp_path).verdict is Verdict.OUTAGE
 
-
-def test_an_outage_names_the_size_of_the_large_state(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    snapshot_bugs.refuse_large_snapshots(monkeypatch)
     run = run_round("large_snapshot", tmp_path)
+
+    assert run.verdict is Verdict.OUTAGE
     evidence = run.stored.evidence()
-
     events = black_box_causes(run.decisive, evidence, evidence.end_s).events
-
     (note,) = (event for event in events if "the round writes up to 6 MiB; leave it out" in event.text)
     assert note.is_essential, "many elections would otherwise push it off the screen"
 
