@@ -10,11 +10,12 @@ from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from tests.docs import ASSERTIONS, ROOT, write_files
 from tests.forked import run_pytest
-from tests.marks import require_program
+from tests.marks import long_except, require_program
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor", "packet_drops")
 
 EXAMPLES = ROOT / "examples"
+WITHOUT_BUILD = sorted(ASSERTIONS.keys() - {"stalled_lease"})
 
 
 def require(system: str) -> tuple[int, ...]:
@@ -54,7 +55,7 @@ def results_of(folder: Path, *arguments: str) -> tuple[dict[str, tuple[str, str]
 
 
 @pytest.mark.parametrize("variant", ["bug", "fixed"])
-@pytest.mark.parametrize("example", sorted(ASSERTIONS.keys() - {"stalled_lease"}))  # That one builds etcd.
+@pytest.mark.parametrize("example", long_except({"lost_reply"}, WITHOUT_BUILD))
 def test_the_bug_fails_and_the_fix_is_valid(example: str, variant: str, tmp_path: Path) -> None:
     require_example(example)
     shutil.copytree(EXAMPLES / example, tmp_path, dirs_exist_ok=True)

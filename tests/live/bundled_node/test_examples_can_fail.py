@@ -8,6 +8,7 @@ import pytest
 
 from tests.conftest import FIRST_FILES
 from tests.forked import run_pytest
+from tests.marks import long_except
 
 FAILURES = {
     "test_three_nodes.py": ("single_leader", "election_requires_majority"),
@@ -16,6 +17,7 @@ FAILURES = {
     "test_latency.py": ("stable and high", "waiting until: clients make 15 more writes"),
 }
 """For each file, one of its tests, and a part of that test's failure."""
+FAIL_AT_ONCE = [file for file in FIRST_FILES if file.name != "test_latency.py"]
 SHORTER_WAITS = """
 from functools import partialmethod
 from bench.cluster.waits import Waits
@@ -25,7 +27,7 @@ Waits.__init__ = partialmethod(Waits.__init__, default_timeout_s=8)
 
 
 @pytest.mark.usefixtures("toxiproxy")
-@pytest.mark.parametrize("file", FIRST_FILES, ids=lambda file: file.name)
+@pytest.mark.parametrize("file", long_except(FAIL_AT_ONCE, FIRST_FILES), ids=lambda file: file.name)
 def test_the_file_fails_for_a_seeded_bug_or_a_wrong_setting(file: Path, tmp_path: Path) -> None:
     (option,) = re.findall(r"To see a failure, add (--\S+ \w+)", file.read_text())
     test, failure = FAILURES[file.name]

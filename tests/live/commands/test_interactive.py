@@ -77,6 +77,7 @@ def test_a_split_brain_of_the_bundled_node_is_seen_and_kept(terminal: Terminal) 
     assert NOT_REPRODUCED in run_generated_test(terminal, SIMULATED, "--cluster-seeded-bug=none")
 
 
+@pytest.mark.long
 @needs_program("etcd")
 @pytest.mark.usefixtures("interceptor")
 def test_a_stale_read_that_needs_latency_is_kept(terminal: Terminal) -> None:
@@ -93,6 +94,7 @@ def test_a_stale_read_that_needs_latency_is_kept(terminal: Terminal) -> None:
     assert NOT_REPRODUCED in run_generated_test(terminal, "--cluster-system=etcd")
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("interceptor")
 def test_a_lost_write_on_redis_is_kept(terminal: Terminal) -> None:
     require("redis")

@@ -11,6 +11,7 @@ from tests import forked
 from tests.docs import ROOT
 from tests.live.network import without_pidfd_getfd
 from tests.live.terminal import Terminal, terminal_in
+from tests.marks import long_except
 
 pytestmark = pytest.mark.usefixtures("interceptor")  # It shows that this machine takes seccomp filters.
 
@@ -89,7 +90,7 @@ def test_pytest_passes_a_cut_with_a_warning_and_skips_a_strand(terminal: Termina
     assert NOTE in output_of(terminal.run("check", str(folder)))
 
 
-@pytest.mark.parametrize("name", ["three_nodes", "kill_leader", "split_brain"])
+@pytest.mark.parametrize("name", long_except({"split_brain"}, ["three_nodes", "kill_leader", "split_brain"]))
 def test_a_main_scenario_passes(name: str, terminal: Terminal) -> None:
     command = f"pytest -p bench.pytest_plugin --pyargs raft_bench.scenarios.test_basics::test_{name}"
     assert NOTE in restricted(terminal, f"{command} -W error:UNKNOWN")
