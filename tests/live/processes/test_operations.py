@@ -54,6 +54,24 @@ def hours_off(cluster: Cluster, node: str) -> set[int]:
     return {round((wall_s - time.time()) / 3600) for wall_s in clocks["wall"]}
 
 
+def test_the_backend_lets_real_time_pass(system: str, tmp_path: Path, toxiproxy: Path) -> None:
+    with unopened(plan(1, system=system), tmp_path / "runs", toxiproxy) as cluster, cluster:
+        until_s = cluster.now_s + 0.2
+        cluster.backend.pass_time(until_s)
+        assert cluster.now_s >= until_s
+
+
+def test_a_stopped_cluster_frees_the_zeros_that_a_node_has_preallocated(
+    system: str, tmp_path: Path, toxiproxy: Path
+) -> None:
+    zeros = bytes(4 << 20)
+    with unopened(plan(1, system=system), tmp_path / "runs", toxiproxy) as cluster, cluster:
+        log = cluster.backend.processes.plans["n1"].data / "log"
+        log.write_bytes(zeros)
+    assert log.read_bytes() == zeros
+    assert log.stat().st_blocks * 512 < len(zeros)
+
+
 @pytest.mark.usefixtures("clock_jumps")
 def test_clock_offsets_add_up_survive_restarts_and_end(system: str, tmp_path: Path, toxiproxy: Path) -> None:
     with unopened(plan(2, system=system), tmp_path / "runs", toxiproxy) as cluster, cluster:

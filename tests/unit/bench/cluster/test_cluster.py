@@ -38,6 +38,17 @@ def test_a_fault_of_processes_returns_names_in_the_form_in_which_it_got_them(ver
         assert getattr(cluster, verb)(others) == others
 
 
+def test_a_transfer_returns_only_once_a_majority_follows_the_new_leader() -> None:
+    with SimulatedCluster(plan(5)) as cluster:
+        old = cluster.wait_for_leader()
+        new, *others = cluster.followers(old)
+        cluster.wait_until_converged()
+        with cluster.network.delayed([Link(new, other) for other in others], 50):
+            cluster.transfer_leadership(new)
+            statuses = map(cluster.status, cluster.nodes)
+            assert sum(bool(status and status.leader == new) for status in statuses) >= 3
+
+
 @pytest.mark.parametrize("verb", FAULTS_OF_PROCESSES[:5])
 def test_a_node_that_is_down_is_refused_before_any_node_has_the_fault(verb: str) -> None:
     with SimulatedCluster(plan(3)) as cluster:
