@@ -62,7 +62,8 @@ def test_a_huge_file_of_a_run_is_refused(tmp_path: Path) -> None:
     assert "manifest.json: too large" in error_of("show", str(tmp_path))
 
 
-def test_a_huge_file_of_rounds_is_refused(tmp_path: Path) -> None:
+def test_a_huge_file_of_rounds_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bench.commands.common.cases.fetch_programs", lambda _: None)  # It prints its progress.
     rounds = huge_file(tmp_path).rename(tmp_path / "rounds.py")
     assert "rounds.py: too large" in error_of("explore", "--rounds", str(rounds))
 
