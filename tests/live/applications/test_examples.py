@@ -15,7 +15,7 @@ from tests.marks import long_except, require_program
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor", "packet_drops")
 
 EXAMPLES = ROOT / "examples"
-WITHOUT_BUILD = sorted(ASSERTIONS.keys() - {"stalled_lease"})
+WITHOUT_BUILD = sorted(ASSERTIONS.keys() - {"stalled_lease"})  # That one builds etcd.
 
 
 def require(system: str) -> tuple[int, ...]:

@@ -170,11 +170,11 @@ def test_faults_are_injected_and_healed_from_another_terminal(up: Terminal) -> N
     assert "dropped, delayed or failed by the faults: " in up.run("heal").stdout
     assert up.status()["links"] == {}
 
-    def logging_nodes(role: str) -> set[str]:
-        return {line.split()[0] for line in up.run("logs", role).stdout.splitlines()} & {"n1", "n2", "n3"}
+    def sources_in_leaders_log() -> set[str]:
+        return {line.split()[0] for line in up.run("logs", "leader").stdout.splitlines()} & {"n1", "n2", "n3"}
 
     # A follower may have logged nothing, because a node logs only when its role changes.
-    assert len(wait_until(lambda: logging_nodes("leader"), "the leader's lines")) == 1
+    assert len(wait_until(sources_in_leaders_log, "the leader's lines")) == 1
     killed = up.succeed("kill", "follower").split()[0]
     assert {row["node"]: row["state"] for row in up.status()["nodes"]}[killed] == "down"
     again = up.run("kill", killed)

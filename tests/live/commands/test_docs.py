@@ -103,7 +103,7 @@ def run_shell_command(terminal: Terminal, command: str) -> str:
     return process.stdout()
 
 
-@pytest.mark.long  # tests/live/search/test_replaying.py goes the same way with a smaller search.
+@pytest.mark.long  # tests/live/search/test_replaying.py covers the search, the shrinking and the generated test.
 @pytest.mark.timeout(600)
 def test_the_tutorial_finds_keeps_and_fixes_its_bug(terminal: Terminal) -> None:
     page = PAGES["docs/tutorials/first-bug.md"].replace("raft-bench ", "python -m bench ")
