@@ -10,6 +10,7 @@ from bench.commands.common.options import GoDuration
 from bench.core.schedule import Schedule
 from bench.replays.build import project_of
 from bench.report.console import console, print_lines
+from bench.report.terminal import relative_path
 from bench.runs import store
 from bench.runs.folders import runs_path
 from bench.search.case_options import CaseOptions, find_case
@@ -19,6 +20,7 @@ from bench.search.shrinker import (
     Shrinker,
     advice_if_rare,
     as_test_hint,
+    earlier_smallest,
     failure_to_shrink,
     lacks_only_rate,
 )
@@ -38,14 +40,20 @@ def shrink_command(options: CaseOptions, source: str, round_file: str | None, li
     plain steps if those fail too. The case is then replayed, and stores how often it failed. Ctrl-C keeps the smallest
     case so far, and exits. Any other violation that an attempt proves is listed with its run.
 
-    CASE is a file; RUN is an ID from `runs`, a run's folder, or `last`.
+    CASE is a file; RUN is an ID from `runs`, a run's folder, or `last`. If the run has a smallest case already,
+    shrinking goes on from that one, and saves the result beside a new run.
     """
     out = console()
-    case, name, options = find_case(source, options, round_file)
+    given = options
+    case, name, options = find_case(source, given, round_file)
     if isinstance(case.body, Schedule):
         file = source if Path(source).is_file() else store.find(runs_path(), source).folder / store.CASE
         advice = f"delete faults from the file, or for the bundled node run: {FUZZER} {file} --shrink"
         raise UserError(f"cannot shrink {name}: this command does not reduce faults at fixed times; {advice}")
+    if earlier := earlier_smallest(case, source):
+        source = str(relative_path(earlier))
+        print_lines(out, f"going on from {source}; to begin with the whole case instead, delete that file")
+        case, name, options = find_case(source, given, round_file)
     system = SystemSpec.parse(case.system)
     runner = prepare_runner(options, name, round_file).on_build(project_of(system, case.build), system)
     others = OtherViolations(out, [case.violation] if case.violation else [])

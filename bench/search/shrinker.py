@@ -98,16 +98,31 @@ class OtherViolations:
             self._search.add_failure(failure)
 
 
+def _stored_failure(case: Case, source: str) -> CaseResult | None:
+    """Return the failure of the stored run `source`, if that run has this very case and its violation."""
+    stored = case_file.live_run_of(source)
+    if stored is None or stored.case() != case:
+        return None
+    return CaseResult.of(case, Run.of_stored(stored)).find_recurrence(case.violation)
+
+
+def earlier_smallest(case: Case, source: str) -> Path | None:
+    """Return the file of a smallest case that shrinking `source` would replace, or None."""
+    failed = _stored_failure(case, source)
+    if failed is None:
+        return None
+    file = _file_of(failed)
+    return file if file.exists() and file.resolve() != Path(source).resolve() else None
+
+
 def failure_to_shrink(out: Console, runner: CaseRunner, case: Case, source: str, others: OtherViolations) -> CaseResult:
     """Return a failed result of the case: the stored run `source` if it matches, or else a new replay.
 
     Raises UserError if the violation does not reproduce.
     """
-    kept = case.violation
-    stored = case_file.live_run_of(source)
-    earlier = CaseResult.of(case, Run.of_stored(stored)) if stored and stored.case() == case else None
-    if earlier and (failed := earlier.find_recurrence(kept)):
+    if failed := _stored_failure(case, source):
         return failed
+    kept = case.violation
     attempts: list[CaseResult] = []
     try:
         *_, last = follow(out, runner.reproduce(case, on_result=attempts.append))
