@@ -65,10 +65,13 @@ def snapshot_files(cluster: Cluster, node: str) -> list[str]:
 
 
 def compact_logs(cluster: Cluster, nodes: list[str]) -> None:
-    """Write large batches and take snapshots, until the logs of `nodes` have lost their first entries."""
+    """Write large batches and take snapshots, until the logs of `nodes` have lost their first entries.
+
+    The clients use all nodes, because a stall of the leader can move the leadership to any of them.
+    """
     cluster.wait_until_converged()
     for series in range(RETAINED):
-        with cluster.run_clients([batches(f"{series}-{client}") for client in range(2)], nodes=nodes):
+        with cluster.run_clients([batches(f"{series}-{client}") for client in range(2)]):
             cluster.wait_for_writes(5)
         for node in nodes:
             take_snapshot(cluster, node)
