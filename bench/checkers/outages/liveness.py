@@ -29,6 +29,7 @@ from bench.checkers.outages.messages import (
 from bench.checkers.outages.service import (
     ACCESSES,
     Interval,
+    after_untried_nodes,
     gaps_between,
     leader_at,
     nodes_with_clients,
@@ -109,10 +110,10 @@ def healthy_majority_is_available(evidence: Evidence) -> list[CheckResult]:
     """
     deadline_s = evidence.settings.deadline_s
     is_traced = any(record["event"] == "membership" for trace in evidence.traces.values() for record in trace)
-    suspected, examined_s = _find_outages(evidence, is_traced=is_traced)
+    suspected, examined_s = _find_outages(evidence, evidence, is_traced=is_traced)
     if not any(suspected) and any(evidence.records(Probed)):
         # A system may serve the bench's small probes, and none of the test's own requests.
-        hidden, _ = _find_outages(_without_probes(evidence), is_traced=False)
+        hidden, _ = _find_outages(_without_probes(evidence), evidence, is_traced=False)
         suspected += filter(None, hidden)
     outages = [outage for outage in suspected if outage is not None]
 
@@ -161,10 +162,11 @@ def _without_probes(evidence: Evidence) -> Evidence:
     return replace(evidence, history=tuple(filter(is_kept, evidence.history)))
 
 
-def _find_outages(evidence: Evidence, *, is_traced: bool) -> tuple[list[Outage | None], float]:
+def _find_outages(evidence: Evidence, complete: Evidence, *, is_traced: bool) -> tuple[list[Outage | None], float]:
     """Return the outages that occurred despite a healthy majority, and how many seconds of the run were checked.
 
-    None stands for an interval in which requests failed, but clients did not try every healthy node.
+    None stands for an interval in which requests failed, but clients did not try every healthy node. `complete` also
+    has the requests that `evidence` omits.
     """
     deadline_s = evidence.settings.deadline_s
     suspected: list[Outage | None] = []
@@ -181,7 +183,7 @@ def _find_outages(evidence: Evidence, *, is_traced: bool) -> tuple[list[Outage |
         else:
             examined_s += sum(_awake_s(part, evidence) for part in loaded)
         for part, kind, shard_key in itertools.product(loaded, ACCESSES, ("", *shard_keys)):
-            suspected += _find_unserved(part, kind, shard_key, evidence)
+            suspected += _find_unserved(part, kind, shard_key, evidence, complete)
     return suspected, examined_s
 
 
@@ -379,10 +381,12 @@ def _idle_intervals(evidence: Evidence) -> list[Interval]:
     return [pause for pause in pauses if awake_between(freezes, *pause) > max_pause_s]
 
 
-def _find_unserved(majority: Majority, kind: Access, shard_key: str, evidence: Evidence) -> Iterator[Outage | None]:
+def _find_unserved(
+    majority: Majority, kind: Access, shard_key: str, evidence: Evidence, complete: Evidence
+) -> Iterator[Outage | None]:
     """Yield an outage for each interval in which the majority served no request of this kind within the deadline.
 
-    Yield None instead if clients retried only some of the majority's nodes after the deadline.
+    Yield None instead if clients retried only some of the healthy nodes after the deadline.
     With `shard_key`, only the requests for that key count.
     """
     deadline_s = evidence.settings.deadline_s
@@ -402,14 +406,18 @@ def _find_unserved(majority: Majority, kind: Access, shard_key: str, evidence: E
         interval = Majority(max(since_s, majority.since_s), min(ended_s, majority.until_s), majority.nodes)
         if streak[-1].at_s < interval.since_s + deadline_s:  # The clients were served, or stopped trying, in time.
             continue
-        overdue = _overdue_requests(streak, _due_s(interval.since_s, evidence), interval.until_s, long_wait_s)
-        if not overdue:  # Latency or a frozen bench has extended the deadline.
-            continue
+        due_s = _due_s(interval.since_s, evidence)
+        if not _overdue_requests(streak, due_s, interval.until_s, long_wait_s):
+            continue  # Latency or a frozen bench has extended the deadline.
         # A proof trusts no status, unlike `unproven_outages`: a node that was not tried may have been a working leader.
+        requests = requests_of_kind(kind, shard_key, complete)
+        interval = interval._replace(since_s=after_untried_nodes(interval, due_s, requests, complete))
+        overdue = _overdue_requests(streak, _due_s(interval.since_s, evidence), interval.until_s, long_wait_s)
         if overdue.keys() != nodes:
             yield None
             continue
-        problem = f"served none of {counted(len(streak), kind.value)}"
+        unserved = [attempt for attempt in streak if attempt.at_s >= interval.since_s]
+        problem = f"served none of {counted(len(unserved), kind.value)}"
         if shard_key:
             problem += f" for the shard of the key {shard_key}"
         cited = [overdue[node] for node in sorted(overdue)]

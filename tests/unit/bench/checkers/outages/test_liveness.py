@@ -432,6 +432,34 @@ def test_an_outage_needs_requests_to_every_node_of_the_majority() -> None:
     assert check_history(history, Started(0.0, "n3", has_clients=False)).verdict is Verdict.OUTAGE
 
 
+ABSENCES_OF_N3 = {
+    "killed afterwards": [Killed(25.0, "n3")],
+    "paused beforehand": active(Pause("n3"), 0, 1),
+}
+
+
+@pytest.mark.parametrize("absence", ABSENCES_OF_N3)
+@pytest.mark.parametrize(("tried", "verdict"), [(THREE[:2], "SKIPPED"), (THREE, "OUTAGE")])
+def test_a_node_that_is_healthy_at_the_deadline_must_be_tried(absence: str, tried: Iterable[str], verdict: str) -> None:
+    history = [*requests(2, 24, nodes=tried), operation(24, PUT, OK, "n3")]
+    assert check_history(history, *ABSENCES_OF_N3[absence]).verdict == verdict
+
+
+@pytest.mark.parametrize("fault", [*ABSENCES_OF_N3.values(), active(Cut(links=links("n1->n3")), 1)])
+@pytest.mark.parametrize(("tried", "verdict"), [(THREE[:2], "VALID"), (THREE, "OUTAGE")])
+def test_a_node_that_serves_probes_must_fail_the_tests_own_requests(
+    fault: list[Record], tried: Iterable[str], verdict: str
+) -> None:
+    probes = [Operation(9, "n3", PUT, OK, at_s, at_s + 0.1) for at_s in range(4, 24, 2)]
+    result = check_history(requests(2, 24, nodes=tried) + probes, *fault, Probed(4, "n3", client=9))
+    assert result.verdict == verdict
+
+
+def test_an_outage_begins_when_the_untried_node_can_no_longer_serve() -> None:
+    result = check_history(requests(nodes=THREE[:2]), Killed(15.0, "n3"))
+    assert result.reason.endswith("served none of 30 writes for 14.5 s from 15.0000")
+
+
 @pytest.mark.parametrize(("key", "down", "verdict"), [("", 2, "OUTAGE"), ("k", 1, "OUTAGE"), ("k", 2, "SKIPPED")])
 def test_a_sharded_system_must_survive_the_loss_of_only_one_node(key: str, down: int, verdict: str) -> None:
     timeline = Started(0.0, "n4"), Started(0.0, "n5"), Status(0.5, "n5", 0.5, "Leader", None, key=key)
