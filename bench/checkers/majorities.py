@@ -86,12 +86,7 @@ def _all_majorities(evidence: Evidence) -> list[Majority]:
     found = []
     cluster = _ClusterState(evidence)
     current: Majority | None = None
-    events: list[Event] = [*_health_changes(evidence), *evidence.derive(_configurations), *_absence_changes(evidence)]
-    events.sort(key=lambda event: event.at_s)
-    for at_s, group in itertools.groupby(events, key=lambda event: event.at_s):
-        if at_s > evidence.end_s:
-            break
-        simultaneous = list(group)
+    for at_s, simultaneous in _events_by_time(evidence):
         members_changed = False
         for event in simultaneous:
             members_changed |= cluster.apply(event)
@@ -108,6 +103,29 @@ def _all_majorities(evidence: Evidence) -> list[Majority]:
     if current is not None:
         found.append(current)
     return found
+
+
+def healthy_periods(evidence: Evidence) -> list[Majority]:
+    """Return each interval in which one node, its only `nodes`, belonged to a healthy majority, ordered by start."""
+    found = []
+    cluster = _ClusterState(evidence)
+    since_s: dict[str, float] = {}
+    for at_s, simultaneous in _events_by_time(evidence):
+        for event in simultaneous:
+            cluster.apply(event)
+        nodes = cluster.majority_of(cluster.names)
+        found += [Majority(since_s[node], at_s, Nodes({node})) for node in since_s.keys() - nodes]
+        since_s = {node: since_s.get(node, at_s) for node in nodes}
+    found += [Majority(began_s, evidence.end_s, Nodes({node})) for node, began_s in since_s.items()]
+    return sorted(found, key=lambda period: (period.since_s, period.until_s))
+
+
+def _events_by_time(evidence: Evidence) -> Iterator[tuple[float, list[Event]]]:
+    events: list[Event] = [*_health_changes(evidence), *evidence.derive(_configurations), *_absence_changes(evidence)]
+    events.sort(key=lambda event: event.at_s)
+    for at_s, simultaneous in itertools.groupby(events, key=lambda event: event.at_s):
+        if at_s <= evidence.end_s:
+            yield at_s, list(simultaneous)
 
 
 def small_latencies(evidence: Evidence) -> dict[Period, float]:

@@ -1,7 +1,7 @@
 """The liveness checks, and the wording of an OUTAGE.
 
 * `liveness`: a healthy majority serves requests, and the cluster recovers from its faults. `service` says when that is
-  due, and `client_links` when a fault on a client's link excuses it.
+  due, `client_links` when a fault on a client's link excuses it, and `untried_nodes` when clients may have missed it.
 * `views`: the nodes of a healthy cluster agree on its members and its leader.
 * `operators`: leadership transfers and membership changes succeed in an idle, healthy cluster.
 * `followers`: whether a follower refuses a request by design.

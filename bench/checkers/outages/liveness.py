@@ -15,7 +15,6 @@ import math
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
-from typing import NamedTuple
 
 from bench.checkers.majorities import ROUND_TRIPS, Majority, is_hung, majorities, small_latencies
 from bench.checkers.notes import with_advice_on_copy
@@ -28,16 +27,19 @@ from bench.checkers.outages.messages import (
 )
 from bench.checkers.outages.service import (
     ACCESSES,
+    WAIT_SHARE,
+    Attempt,
     Interval,
-    after_untried_nodes,
     gaps_between,
     leader_at,
     nodes_with_clients,
     requests_of_kind,
+    unserved_attempts,
     waiting_since_s,
     waits_before_probes,
     without_slowdowns,
 )
+from bench.checkers.outages.untried_nodes import after_untried_nodes
 from bench.checkers.traces.leaderships import leaderships
 from bench.checkers.waivers import Outage, waive
 from bench.core.analysis.periods import Period, awake_between, cluster_fault_periods, down_periods
@@ -73,8 +75,6 @@ The recovery phase polls statuses between requests. On a busy machine, a poll ca
 """
 IDLE_SHARE = 0.35
 """The share of the deadline without any request after which the cluster counts as idle. Probes come more often."""
-WAIT_SHARE = 0.05
-"""The fraction of the deadline after which a pending request counts as unserved."""
 FREEZE_SHARE = 0.2
 """The fraction by which each freeze of the bench extends the deadline, to allow for an election."""
 PROOF_DEADLINES = 1.5
@@ -94,13 +94,6 @@ OUTAGES_OF_RECOVERY: dict[RecoveryOutcome | None, tuple[str, str]] = {
 }
 """The kind of outage and its phrase, for each outcome of a failed recovery that is an outage."""
 WITHOUT_SOME_NODES = ("never", "{recovered} only without some nodes")
-
-
-class _Attempt(NamedTuple):
-    at_s: float
-    node: str
-    operation: Operation
-    has_failed: bool
 
 
 def healthy_majority_is_available(evidence: Evidence) -> list[CheckResult]:
@@ -396,7 +389,7 @@ def _find_unserved(
     served_s = sorted(op.completed_s for op in operations if op.is_final)
     nodes = nodes_with_clients(majority, evidence)
     attempts = []
-    for attempt in _unserved_attempts(operations, long_wait_s):
+    for attempt in unserved_attempts(operations, evidence.settings):
         if attempt.node in nodes and majority.since_s <= attempt.at_s < majority.until_s:
             attempts.append(attempt)
     attempts.sort(key=lambda attempt: attempt.at_s)
@@ -406,12 +399,11 @@ def _find_unserved(
         interval = Majority(max(since_s, majority.since_s), min(ended_s, majority.until_s), majority.nodes)
         if streak[-1].at_s < interval.since_s + deadline_s:  # The clients were served, or stopped trying, in time.
             continue
-        due_s = _due_s(interval.since_s, evidence)
-        if not _overdue_requests(streak, due_s, interval.until_s, long_wait_s):
+        if not _overdue_requests(streak, _due_s(interval.since_s, evidence), interval.until_s, long_wait_s):
             continue  # Latency or a frozen bench has extended the deadline.
         # A proof trusts no status, unlike `unproven_outages`: a node that was not tried may have been a working leader.
         requests = requests_of_kind(kind, shard_key, complete)
-        interval = interval._replace(since_s=after_untried_nodes(interval, due_s, requests, complete))
+        interval = interval._replace(since_s=after_untried_nodes(interval, requests, complete))
         overdue = _overdue_requests(streak, _due_s(interval.since_s, evidence), interval.until_s, long_wait_s)
         if overdue.keys() != nodes:
             yield None
@@ -424,7 +416,7 @@ def _find_unserved(
         yield _outage(interval, f"no {kind.value}s", problem, evidence, cited, has_ended=math.isfinite(ended_s))
 
 
-def _time_without_service(streak: Sequence[_Attempt], served_s: Sequence[float], evidence: Evidence) -> Interval:
+def _time_without_service(streak: Sequence[Attempt], served_s: Sequence[float], evidence: Evidence) -> Interval:
     """Return since when the streak's clients have waited, and when the next request was served, or infinity."""
     position = bisect.bisect(served_s, streak[0].at_s)
     unserved = ((attempt.operation.client, attempt.at_s) for attempt in streak)
@@ -433,7 +425,7 @@ def _time_without_service(streak: Sequence[_Attempt], served_s: Sequence[float],
 
 
 def _overdue_requests(
-    streak: Sequence[_Attempt], due_s: float, until_s: float, long_wait_s: float
+    streak: Sequence[Attempt], due_s: float, until_s: float, long_wait_s: float
 ) -> dict[str, Operation]:
     """Return each node's last request that was sent after the deadline, and failed or waited long before `until_s`."""
     overdue = {}
@@ -444,13 +436,13 @@ def _overdue_requests(
     return overdue
 
 
-def _streaks(attempts: Sequence[_Attempt], served_s: Sequence[float], evidence: Evidence) -> Iterator[list[_Attempt]]:
+def _streaks(attempts: Sequence[Attempt], served_s: Sequence[float], evidence: Evidence) -> Iterator[list[Attempt]]:
     """Split the sorted attempts at each success, and wherever their clients had stopped trying.
 
     No probe follows a write that a follower has refused, so it says nothing about the time until the next one.
     """
     for _, group in itertools.groupby(attempts, key=lambda attempt: bisect.bisect(served_s, attempt.at_s)):
-        streak: list[_Attempt] = []
+        streak: list[Attempt] = []
         for attempt in group:
             if streak and _has_given_up(streak, attempt.at_s, evidence):
                 yield streak
@@ -459,7 +451,7 @@ def _streaks(attempts: Sequence[_Attempt], served_s: Sequence[float], evidence: 
         yield streak
 
 
-def _has_given_up(streak: Sequence[_Attempt], until_s: float, evidence: Evidence) -> bool:
+def _has_given_up(streak: Sequence[Attempt], until_s: float, evidence: Evidence) -> bool:
     """Return whether all the streak's clients were idle for a while before `until_s`.
 
     That ends a streak of reads only with shards, where every healthy node refuses the reads of some keys.
@@ -474,16 +466,6 @@ def _has_given_up(streak: Sequence[_Attempt], until_s: float, evidence: Evidence
     busy = [(op.invoked_s, op.completed_s) for op in evidence.history if op.client in clients]
     pauses = gaps_between(busy, last.at_s, until_s)
     return any(awake_between(evidence.records(BenchFroze), *pause) > max_pause_s for pause in pauses)
-
-
-def _unserved_attempts(operations: Iterable[Operation], long_wait_s: float) -> Iterator[_Attempt]:
-    """Yield the attempts that have failed, and those that were served only after a long wait."""
-    for op in operations:
-        *earlier, last = op.attempts
-        for node, at_s in earlier:
-            yield _Attempt(at_s, node, op, has_failed=True)
-        if not op.is_final or op.completed_s - last.invoked_s > long_wait_s:
-            yield _Attempt(last.invoked_s, last.node, op, has_failed=not op.is_final)
 
 
 def _outage(

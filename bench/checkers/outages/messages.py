@@ -10,10 +10,11 @@ from dataclasses import replace
 from bench.checkers.majorities import Majority, small_latencies
 from bench.checkers.notes import causes_since_s, recent_faults, with_expected_advice
 from bench.checkers.outages.followers import leaders_between
-from bench.checkers.outages.service import leader_at, other_healthy_nodes, service_periods, slowdowns
+from bench.checkers.outages.service import leader_at, service_periods, slowdowns
 from bench.checkers.preconditions import LOADS
 from bench.checkers.waivers import Outage
-from bench.core.analysis.periods import Period, awake_between, cluster_fault_periods
+from bench.core.analysis.membership import Membership
+from bench.core.analysis.periods import Period, awake_between, cluster_fault_periods, disturbances
 from bench.core.analysis.views import have_ignored_partition
 from bench.core.capabilities import NOT_LIVE
 from bench.core.evidence import Evidence
@@ -25,6 +26,7 @@ from bench.core.timeline import (
     RecoveryBegan,
     RecoveryFinished,
     RecoveryOutcome,
+    Started,
     Status,
 )
 from bench.core.verdict import CheckResult, Remedy, signature
@@ -52,10 +54,18 @@ def headline(majority: Majority, problem: str, due_s: float, evidence: Evidence)
     """Return the first line of an outage that spans the majority's interval. `problem` is as in "had no leader"."""
     nodes = sorted(majority.nodes)
     state = "were up and connected" if len(nodes) > 1 else "was up"
-    if others := other_healthy_nodes(majority, due_s, evidence):
-        state += f" (by the deadline, {listed(others)} too)"
+    if returned := _returned_nodes(majority, due_s, evidence):
+        state += f" (by the deadline, {listed(returned)} too)"
     lasted_s = awake_between(evidence.timeline, majority.since_s, majority.until_s)
     return f"{', '.join(nodes)} {state}, but {problem} for {lasted_s:.1f} s from {majority.since_s:.4f}"
+
+
+def _returned_nodes(majority: Majority, at_s: float, evidence: Evidence) -> list[str]:
+    """Return the members that were free of faults at this time, but not throughout the majority's interval."""
+    periods = (period for period in evidence.derive(disturbances) if period.overlaps(at_s, at_s))
+    disturbed = {node for period in periods for node in period.nodes}
+    started = {start.node for start in evidence.records(Started) if start.at_s <= at_s}
+    return sorted(started.intersection(Membership.of(evidence).members) - majority.nodes - disturbed)
 
 
 def with_responses_and_advice(outage: Outage, evidence: Evidence) -> CheckResult:

@@ -4,15 +4,16 @@
 """
 
 import math
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
 
 from bench.checkers.majorities import Majority, is_hung, majorities, small_latencies
 from bench.checkers.outages.client_links import while_node_could_lead
 from bench.checkers.outages.followers import leaders_between
 from bench.checkers.traces.leaderships import leaderships
 from bench.core.analysis.backoff import backoff_periods
-from bench.core.analysis.membership import Membership
-from bench.core.analysis.periods import Period, cluster_fault_periods, disturbances
+from bench.core.analysis.periods import Period, cluster_fault_periods
+from bench.core.case import Settings
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
 from bench.core.timeline import Probed, ShardsFound, Started, Status
@@ -20,7 +21,18 @@ from faults.links import CLIENT
 
 ACCESSES = (Access.WRITE, Access.LINEARIZABLE_READ)
 """The kinds of request that must make progress."""
+WAIT_SHARE = 0.05
+"""The fraction of the deadline after which a pending request counts as unserved."""
 Interval = tuple[float, float]
+
+
+class Attempt(NamedTuple):
+    """One sending of an operation's request to a node."""
+
+    at_s: float
+    node: str
+    operation: Operation
+    has_failed: bool
 
 
 def service_periods(evidence: Evidence) -> Iterator[Majority]:
@@ -94,39 +106,20 @@ def requests_of_kind(kind: Access, shard_key: str, evidence: Evidence) -> list[O
     return operations
 
 
+def unserved_attempts(operations: Iterable[Operation], settings: Settings) -> Iterator[Attempt]:
+    """Yield the attempts that have failed, and those that were served only after a long wait."""
+    long_wait_s = WAIT_SHARE * settings.deadline_s
+    for op in operations:
+        *earlier, last = op.attempts
+        for node, at_s in earlier:
+            yield Attempt(at_s, node, op, has_failed=True)
+        if not op.is_final or op.completed_s - last.invoked_s > long_wait_s:
+            yield Attempt(last.invoked_s, last.node, op, has_failed=not op.is_final)
+
+
 def nodes_with_clients(majority: Majority, evidence: Evidence) -> frozenset[str]:
     """Return the majority without the nodes that no client connects to, such as arbiters."""
     return majority.nodes - {start.node for start in evidence.records(Started) if not start.has_clients}
-
-
-def other_healthy_nodes(majority: Majority, at_s: float, evidence: Evidence) -> list[str]:
-    """Return the members that were free of faults at this time, but not throughout the majority's interval."""
-    periods = (period for period in evidence.derive(disturbances) if period.overlaps(at_s, at_s))
-    disturbed = {node for period in periods for node in period.nodes}
-    started = {start.node for start in evidence.records(Started) if start.at_s <= at_s}
-    return sorted(started.intersection(Membership.of(evidence).members) - majority.nodes - disturbed)
-
-
-def after_untried_nodes(unserved: Majority, due_s: float, requests: Sequence[Operation], evidence: Evidence) -> float:
-    """Return until when a node outside the majority may have been a working leader, or else the interval's start.
-
-    A majority omits each node that has a fault at any time of its interval, even long before or after the failures.
-    Clients that use only that node's followers get nothing from a correct system. So the node may have been serving if
-    it was healthy at the deadline, `due_s`, and got none of the `requests`. It was serving if it got only probes, and
-    they succeeded.
-    """
-    probes = {probed.client for probed in evidence.records(Probed)}
-    meanwhile = [op for op in requests if op.invoked_s < unserved.until_s and unserved.since_s < op.completed_s]
-    sent = [op for op in meanwhile if not op.is_final or op.invoked_s <= due_s]  # A late request may succeed at once.
-    tried = {attempt.node for op in sent for attempt in op.attempts}
-    tried_by_test = {attempt.node for op in sent if op.client not in probes for attempt in op.attempts}
-    serving = (op for op in meanwhile if op.is_final and op.node not in tried_by_test | unserved.nodes)
-    ends_s = [op.completed_s for op in serving if op.completed_s < unserved.until_s]
-    others = unserved._replace(nodes=frozenset(other_healthy_nodes(unserved, due_s, evidence)))
-    for node in nodes_with_clients(others, evidence) - tried:
-        faults_s = (period.since_s for period in evidence.derive(disturbances) if node in period.nodes)
-        ends_s.append(min([unserved.until_s, *(since_s for since_s in faults_s if since_s > due_s)]))
-    return max(ends_s, default=unserved.since_s)
 
 
 def waits_before_probes(evidence: Evidence) -> dict[int, float]:

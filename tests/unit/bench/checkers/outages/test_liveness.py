@@ -435,6 +435,7 @@ def test_an_outage_needs_requests_to_every_node_of_the_majority() -> None:
 ABSENCES_OF_N3 = {
     "killed afterwards": [Killed(25.0, "n3")],
     "paused beforehand": active(Pause("n3"), 0, 1),
+    "paused for a moment": active(Pause("n3"), 12.6, 12.7),
 }
 
 
@@ -453,6 +454,24 @@ def test_a_node_that_serves_probes_must_fail_the_tests_own_requests(
     probes = [Operation(9, "n3", PUT, OK, at_s, at_s + 0.1) for at_s in range(4, 24, 2)]
     result = check_history(requests(2, 24, nodes=tried) + probes, *fault, Probed(4, "n3", client=9))
     assert result.verdict == verdict
+
+
+@pytest.mark.parametrize("failed_s", [2, 26], ids=["as a follower", "after its kill"])
+@pytest.mark.parametrize("is_probed", [False, True])
+def test_a_failure_at_another_time_does_not_show_that_a_node_was_not_serving(failed_s: int, is_probed: bool) -> None:
+    probes = [Operation(9, "n3", PUT, OK, at_s, at_s + 0.1) for at_s in range(4, 24, 2) if is_probed]
+    history = [*requests(nodes=THREE[:2]), *probes, operation(failed_s, PUT, REFUSED, "n3")]
+    assert not check_history(history, Killed(25.0, "n3"), Probed(4, "n3", client=9)).verdict.is_violation
+
+
+def test_a_node_that_is_healthy_for_a_moment_at_the_deadline_hides_no_outage() -> None:
+    pauses = *active(Pause("n3"), 1, 11.8), Killed(12.3, "n3")
+    assert check_history(requests(nodes=THREE[:2]), *pauses).since_s == 2
+
+
+def test_a_request_that_waits_until_the_outage_ends_shows_that_its_node_was_not_serving() -> None:
+    history = [*requests(2, 20, nodes=THREE[:2]), Operation(1, "n3", PUT, OK, 12.5, 21.0)]
+    assert check_history(history, *active(Pause("n3"), 1, 11.8)).since_s == 2
 
 
 def test_an_outage_begins_when_the_untried_node_can_no_longer_serve() -> None:
