@@ -1,7 +1,8 @@
 """The liveness checks, and the wording of an OUTAGE.
 
 * `liveness`: a healthy majority serves requests, and the cluster recovers from its faults. `service` says when that is
-  due, `client_links` when a fault on a client's link excuses it, and `untried_nodes` when clients may have missed it.
+  due. `client_links` excuses failures while clients cannot reach a possible leader, and `untried_nodes` while they do
+  not use it.
 * `views`: the nodes of a healthy cluster agree on its members and its leader.
 * `operators`: leadership transfers and membership changes succeed in an idle, healthy cluster.
 * `followers`: whether a follower refuses a request by design.

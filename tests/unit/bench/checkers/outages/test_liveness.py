@@ -432,7 +432,7 @@ def test_an_outage_needs_requests_to_every_node_of_the_majority() -> None:
     assert check_history(history, Started(0.0, "n3", has_clients=False)).verdict is Verdict.OUTAGE
 
 
-ABSENCES_OF_N3 = {
+ABSENCES_OF_N3: dict[str, Iterable[Record]] = {
     "killed afterwards": [Killed(25.0, "n3")],
     "paused beforehand": active(Pause("n3"), 0, 1),
     "paused for a moment": active(Pause("n3"), 12.6, 12.7),
@@ -449,7 +449,7 @@ def test_a_node_that_is_healthy_at_the_deadline_must_be_tried(absence: str, trie
 @pytest.mark.parametrize("fault", [*ABSENCES_OF_N3.values(), active(Cut(links=links("n1->n3")), 1)])
 @pytest.mark.parametrize(("tried", "verdict"), [(THREE[:2], "VALID"), (THREE, "OUTAGE")])
 def test_a_node_that_serves_probes_must_fail_the_tests_own_requests(
-    fault: list[Record], tried: Iterable[str], verdict: str
+    fault: Iterable[Record], tried: Iterable[str], verdict: str
 ) -> None:
     probes = [Operation(9, "n3", PUT, OK, at_s, at_s + 0.1) for at_s in range(4, 24, 2)]
     result = check_history(requests(2, 24, nodes=tried) + probes, *fault, Probed(4, "n3", client=9))
