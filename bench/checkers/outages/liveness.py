@@ -51,6 +51,7 @@ from bench.core.timeline import (
     FaultEnded,
     Probed,
     Ready,
+    RecoveryBegan,
     RecoveryFailure,
     RecoveryFinished,
     RecoveryOutcome,
@@ -454,13 +455,16 @@ def _streaks(attempts: Sequence[Attempt], served_s: Sequence[float], evidence: E
 def _has_given_up(streak: Sequence[Attempt], until_s: float, evidence: Evidence) -> bool:
     """Return whether all the streak's clients were idle for a while before `until_s`.
 
-    That ends a streak of reads only with shards, where every healthy node refuses the reads of some keys.
+    That ends a streak of reads in only two cases. With shards, every healthy node refuses the reads of some keys. And
+    once a recovery phase has begun, no probe follows up a failed read, and the final reads may come a minute later.
     """
     last = streak[-1]
     max_pause_s = _max_pause_s(evidence.settings)
     if until_s - last.at_s <= max_pause_s:
         return False
-    if last.operation.request.access is not Access.WRITE and not any(evidence.records(ShardsFound)):
+    has_recovery_begun = any(last.at_s < began.at_s <= until_s for began in evidence.records(RecoveryBegan))
+    is_read = last.operation.request.access is not Access.WRITE
+    if is_read and not (has_recovery_begun or any(evidence.records(ShardsFound))):
         return False
     clients = {attempt.operation.client for attempt in streak}
     busy = [(op.invoked_s, op.completed_s) for op in evidence.history if op.client in clients]

@@ -32,6 +32,7 @@ from bench.core.timeline import (
     Probed,
     Ready,
     Record,
+    RecoveryBegan,
     RecoveryFailure,
     RecoveryFinished,
     RecoveryOutcome,
@@ -911,6 +912,13 @@ def test_rare_reads_show_an_outage_while_another_client_writes() -> None:
     writes = [Operation(1, "n1", PUT, OK, at_s, at_s + 0.1) for at_s in range(1, 30)]
     reads = requests(2, 3, request=FRESH) + requests(20, 21, request=FRESH)
     assert check_history(writes + reads).verdict is Verdict.OUTAGE
+
+
+@pytest.mark.parametrize(("final_reads_s", "verdict"), [((20, 21), "VALID"), ((4, 14), "OUTAGE"), ((15, 27), "OUTAGE")])
+def test_the_time_before_the_final_reads_is_no_outage_of_reads(final_reads_s: tuple[int, int], verdict: str) -> None:
+    writes = [Operation(1, "n1", PUT, OK, at_s, at_s + 0.1) for at_s in range(1, 30)]
+    reads = requests(2, 3, request=FRESH) + requests(*final_reads_s, request=FRESH)
+    assert check_history(writes + reads, RecoveryBegan(3.0, "keys", first_client=9)).verdict == verdict
 
 
 # The explanation of an outage
