@@ -462,7 +462,12 @@ def test_a_node_that_serves_probes_must_fail_the_tests_own_requests(
 def test_a_failure_at_another_time_does_not_show_that_a_node_was_not_serving(failed_s: int, is_probed: bool) -> None:
     probes = [Operation(9, "n3", PUT, OK, at_s, at_s + 0.1) for at_s in range(4, 24, 2) if is_probed]
     history = [*requests(nodes=THREE[:2]), *probes, operation(failed_s, PUT, REFUSED, "n3")]
-    assert not check_history(history, Killed(25.0, "n3"), Probed(4, "n3", client=9)).verdict.is_violation
+    cut = active(Cut(links=links("n1->n3")), 1) if is_probed else ()  # Only the probes then show that n3 was serving.
+    assert not check_history(history, *cut, Killed(25.0, "n3"), Probed(4, "n3", client=9)).verdict.is_violation
+
+
+def test_a_node_that_returns_after_the_deadline_hides_no_outage() -> None:
+    assert check_history(requests(nodes=THREE[:2]), *active(Pause("n3"), 1, 14)).since_s == 2
 
 
 def test_a_node_that_is_healthy_for_a_moment_at_the_deadline_hides_no_outage() -> None:
