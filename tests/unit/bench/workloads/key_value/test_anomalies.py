@@ -319,7 +319,7 @@ def test_an_outage_that_only_a_heal_has_ended_suggests_no_entry() -> None:
 
 
 def test_an_outage_that_ends_after_a_further_fault_is_not_blamed_on_a_slow_system() -> None:
-    history = (OLD, *(at(tick / 2, Put("k", "x"), NOT_KNOWN, node=f"n{tick % 2 + 1}") for tick in range(20, 60)), NEW)
+    history = (OLD, *(at(tick / 2, Put("k", "x"), NOT_KNOWN, node=f"n{tick % 3 + 1}") for tick in range(20, 60)), NEW)
     timeline = *(Started(0, f"n{number}") for number in (1, 2, 3)), *active(Pause("n3"), 28, 39), ScenarioEnded(40)
     (result,) = healthy_majority_is_available(Evidence(history, {}, timeline))
     assert "it ended only after a further fault had begun" in result.notes
