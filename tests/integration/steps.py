@@ -6,6 +6,8 @@ not race with the nodes.
 
 import itertools
 
+import pytest
+
 from raft_bench.api import Cluster, Link, Mode, NodeSettings, NodeStatus, Put, Settings, cuts, peer_links
 
 LONG_LEASE = Settings(client_timeout_s=2, node=NodeSettings(leader_lease_timeout_s=1))
@@ -35,14 +37,24 @@ def deliver_only(cluster: Cluster, *links: Link) -> None:
 
 
 def append_without_replicating(cluster: Cluster, leader: str, entries: int = 1) -> None:
-    """Make the leader append entries that no follower receives. Afterwards, all links refuse, and no node leads."""
+    """Make the leader append entries that no follower receives. Afterwards, all links refuse, and no node leads.
+
+    The writes must arrive within the lease. If the machine stalls for that long, a correct leader steps down and
+    refuses them. The test is then skipped, because its state was not reached.
+    """
     last_index = status(cluster, leader).last_index + entries
+
+    def has_appended() -> bool:
+        return status(cluster, leader).last_index >= last_index
+
     cluster.network.cut(peer_links(cluster.nodes), Mode.BLACKHOLE)
     for number in range(entries):
         cluster.send(leader, Put(f"uncommitted-{number}", "lost"))
-    cluster.wait_until(lambda: status(cluster, leader).last_index >= last_index, f"{leader} appends the entries")
+    cluster.wait_until(lambda: has_appended() or status(cluster, leader).leader != leader, f"{leader} appends entries")
     cluster.wait_until_faults_hit()
     disconnect_all(cluster)
+    if not has_appended():
+        pytest.skip(f"the lease of {leader} expired before the writes arrived; repeat the test on a less busy machine")
 
 
 def disconnect_all(cluster: Cluster) -> None:
