@@ -33,7 +33,7 @@ Rules = Mapping[Route, frozenset[str]]
 STALL_S = 0.2
 """Under a one-way cut, the other direction delivers until it misses its acknowledgements: TCP's shortest timeout."""
 SETTLE_S = 0.5
-"""The longest wait for Toxiproxy to finish opening connections. It takes a millisecond, unless the target is stuck."""
+"""The longest wait for Toxiproxy to finish opening a connection. It takes a millisecond, unless the target is stuck."""
 BUSY_SETTLE_S = 3.0
 """The longest wait while Toxiproxy is running or runnable."""
 SETTLE_POLL_S = 0.0005
@@ -236,16 +236,23 @@ class Firewall:
     # Socket discovery
 
     def _hold_connections(self, routes: Collection[Route]) -> list[_ProxySocket]:
-        """Duplicate and return Toxiproxy's sockets for these routes, including connections that are just opening."""
+        """Duplicate and return Toxiproxy's sockets for these routes, including connections that are just opening.
+
+        On a busy machine, Toxiproxy needs seconds for a long accept queue. So each new socket of a cut route restarts
+        the wait. That ends, because a cut listener's queue cannot grow.
+        """
         began_s = freezes.awake_s()
         quiet_scans = dict.fromkeys(_sources(routes), 0)
         while unsettled := [source for source, count in quiet_scans.items() if count < QUIET_SCANS]:
             waited_s = freezes.awake_s() - began_s
             is_stuck = waited_s > SETTLE_S and not any(self._servers[source].is_busy() for source in unsettled)
+            known = set(self._held)
             for source in unsettled:
                 is_quiet = self._scan(source, routes)
                 quiet_scans[source] = quiet_scans[source] + 1 if is_quiet else 0
-            if is_stuck or waited_s > BUSY_SETTLE_S:
+            if any(self._held[cookie].route in self.rules for cookie in self._held.keys() - known):
+                began_s = freezes.awake_s()
+            elif is_stuck or waited_s > BUSY_SETTLE_S:
                 break  # `maintain` finds the rest, and reports a leak if any bytes have passed by then.
             if 0 in quiet_scans.values():
                 time.sleep(SETTLE_POLL_S)

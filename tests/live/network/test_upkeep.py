@@ -15,8 +15,8 @@ import pytest
 
 from bench.backends.live.waiting import wait_until
 from faults.links import UP, Link, LinkState, Mode, PortCut
-from faults.network import backlogs
-from faults.network.child_sockets import borrow_sockets, why_no_packet_drops
+from faults.network import backlogs, firewall
+from faults.network.child_sockets import TcpSocket, borrow_sockets, why_no_packet_drops
 from faults.network.proxies import BLACKHOLED
 from faults.network.sockets import open_sockets
 from faults.network.toxics import parse_link_state
@@ -194,6 +194,40 @@ def test_connections_in_the_proxys_own_accept_queue_obey_a_cut(links: Sequence[L
         backend.heal()
         assert backend.b.echoed_bytes(len(clients), 30) == len(clients)
     assert not backend.network.leaks()
+
+
+def test_a_cut_waits_for_as_long_as_a_slow_proxy_takes_further_connections(
+    backend: BenchBackend, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each scan outlasts the time limit, and finds one more of the proxy's sockets."""
+    server = backend.servers["a"]
+    backend.b.serve_echoes()
+    count = backend.a.connect_many(*backend.addresses["b"], 10, 30)
+    backend.a.send_on_all()
+    assert backend.b.echoed_bytes(count, 30) == count
+    borrow_all = server.borrow_sockets
+    hidden = []
+    for borrowed in borrow_all():
+        with borrowed:
+            if server.identify(borrowed.local_address(), remote := borrowed.remote_address()) and remote.port:
+                hidden.append(borrowed.cookie)
+
+    def borrow_one_more() -> Iterator[TcpSocket]:
+        del hidden[:1]
+        for borrowed in borrow_all():
+            with borrowed:
+                if borrowed.cookie not in hidden:
+                    yield borrowed
+
+    with backend.network.faults.lock, monkeypatch.context() as slow:  # The lock keeps the upkeep from catching up.
+        slow.setattr(firewall, "BUSY_SETTLE_S", 0)
+        slow.setattr(server, "borrow_sockets", borrow_one_more)
+        slow.setattr(server, "is_accepting", lambda: bool(hidden))
+        backend.cut()
+        backend.a.send_on_all()
+        assert backend.b.echoed_bytes(count + 1, 0.2) == count
+    backend.heal()
+    assert backend.b.echoed_bytes(2 * count, 30) == 2 * count
 
 
 @pytest.mark.parametrize("kills", [False, True], ids=["refuse", "kill in a cut"])
