@@ -17,7 +17,7 @@ from tests.exports import all_text
 SECRET = "Zq81-hunter2-xylophone"
 WRAPPER = f"""\
 #!/bin/sh
-[ "$1" != explore ] || set -- "$@" --rounds contention,power_loss --nodes 3 --seeds 1 --shrink-for 2m
+[ "$1" != explore ] || set -- "$@" --rounds contention,power_loss --nodes 3 --seeds 1
 exec {shlex.quote(sys.executable)} -m bench "$@"
 """
 """The bench, with a search that goes straight to the two bugs."""
@@ -93,7 +93,7 @@ class Repository:
 
 
 @pytest.mark.long
-@pytest.mark.timeout(1500)
+@pytest.mark.timeout(3600)  # On busy cores, the measured rate can be so low that the fix needs 40 passes.
 @pytest.mark.usefixtures("interceptor")
 def test_a_bug_is_found_known_joined_by_a_new_one_and_proven_fixed(tmp_path: Path, toxiproxy: Path) -> None:
     repository = Repository(tmp_path, toxiproxy)
