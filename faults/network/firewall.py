@@ -250,10 +250,10 @@ class Firewall:
             for source in unsettled:
                 is_quiet = self._scan(source, routes)
                 quiet_scans[source] = quiet_scans[source] + 1 if is_quiet else 0
-            if any(self._held[cookie].route in self.rules for cookie in self._held.keys() - known):
+            if any(self.rules.get(self._held[cookie].route) for cookie in self._held.keys() - known):
                 began_s = freezes.awake_s()
             elif is_stuck or waited_s > BUSY_SETTLE_S:
-                break  # `maintain` finds the rest, and reports a leak if any bytes have passed by then.
+                break  # `maintain` finds those that stay open, and reports a leak if any bytes have passed by then.
             if 0 in quiet_scans.values():
                 time.sleep(SETTLE_POLL_S)
         return [end for end in self._held.values() if end.route in routes and not end.is_dialling]
@@ -432,7 +432,8 @@ def _may_be_dialling(server: ToxiproxyServer, to_source: list[TcpInfo], to_targe
     """Return whether a proxy may have accepted a connection without having connected to the target yet."""
     unanswered = [info for info in to_source if info.segments_sent == 0]
     if not any(info.sent_ms_ago < 1000 * BUSY_SETTLE_S for info in unanswered):
-        return False
+        # A connection may have grown old in the accept queue.
+        return bool(unanswered) and len(to_source) > len(to_target) and server.is_busy()
     if len(to_source) != len(to_target) or any(info.state != ESTABLISHED for info in to_source + to_target):
         return True
     # The numbers are also equal if Toxiproxy has closed just one socket of another connection so far.

@@ -6,7 +6,7 @@ import os
 import signal
 import socket
 import subprocess
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from unittest import mock
@@ -196,38 +196,67 @@ def test_connections_in_the_proxys_own_accept_queue_obey_a_cut(links: Sequence[L
     assert not backend.network.leaks()
 
 
-def test_a_cut_waits_for_as_long_as_a_slow_proxy_takes_further_connections(
-    backend: BenchBackend, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Each scan outlasts the time limit, and finds one more of the proxy's sockets."""
+@contextlib.contextmanager
+def slow_proxy(backend: BenchBackend, hidden_in_scans: Iterable[Collection[bytes]]) -> Iterator[None]:
+    """Let a's proxy seem busy, and lack the sockets with these cookies in successive scans. The upkeep is stopped."""
     server = backend.servers["a"]
-    backend.b.serve_echoes()
-    count = backend.a.connect_many(*backend.addresses["b"], 10, 30)
-    backend.a.send_on_all()
-    assert backend.b.echoed_bytes(count, 30) == count
     borrow_all = server.borrow_sockets
-    hidden = []
-    for borrowed in borrow_all():
-        with borrowed:
-            if server.identify(borrowed.local_address(), remote := borrowed.remote_address()) and remote.port:
-                hidden.append(borrowed.cookie)
+    scans = iter(hidden_in_scans)
 
-    def borrow_one_more() -> Iterator[TcpSocket]:
-        del hidden[:1]
+    def borrow_some() -> Iterator[TcpSocket]:
+        hidden = next(scans, ())
         for borrowed in borrow_all():
             with borrowed:
                 if borrowed.cookie not in hidden:
                     yield borrowed
 
-    with backend.network.faults.lock, monkeypatch.context() as slow:  # The lock keeps the upkeep from catching up.
-        slow.setattr(firewall, "BUSY_SETTLE_S", 0)
-        slow.setattr(server, "borrow_sockets", borrow_one_more)
-        slow.setattr(server, "is_accepting", lambda: bool(hidden))
+    with (
+        backend.network.faults.lock,
+        mock.patch.multiple(server, borrow_sockets=borrow_some, is_busy=lambda: True),
+        mock.patch.object(firewall, "BUSY_SETTLE_S", 0),
+    ):
+        yield
+
+
+def proxy_sockets(backend: BenchBackend, node: str) -> set[bytes]:
+    """Return the cookies of the sockets between a's proxy and `node`."""
+    server = backend.servers["a"]
+    cookies = set()
+    for borrowed in server.borrow_sockets():
+        with borrowed:
+            remote = borrowed.remote_address()
+            if remote.port and server.identify(borrowed.local_address(), remote) == (backend.routes["a"], node):
+                cookies.add(borrowed.cookie)
+    return cookies
+
+
+def test_a_cut_waits_for_as_long_as_a_slow_proxy_accepts_further_connections(backend: BenchBackend) -> None:
+    """Each scan outlasts the time limit, and finds one more connection."""
+    backend.b.serve_echoes()
+    count = backend.a.connect_many(*backend.addresses["b"], 10, 30)
+    backend.a.send_on_all()
+    assert backend.b.echoed_bytes(count, 30) == count
+    queued = list(proxy_sockets(backend, "a"))
+    accepting = mock.patch.object(backend.servers["a"], "is_accepting", return_value=True)
+    with slow_proxy(backend, (queued[found:] for found in range(1, len(queued)))), accepting:
         backend.cut()
         backend.a.send_on_all()
         assert backend.b.echoed_bytes(count + 1, 0.2) == count
     backend.heal()
     assert backend.b.echoed_bytes(2 * count, 30) == 2 * count
+
+
+def test_a_cut_waits_until_a_slow_proxy_has_dialled_for_an_old_connection(backend: BenchBackend) -> None:
+    earlier = proxy_sockets(backend, "b")
+    backend.dial(30)
+    backend.b.accept(30)
+    dialled = proxy_sockets(backend, "b") - earlier
+    with slow_proxy(backend, [dialled] * 10), mock.patch.object(firewall, "freezes", awake_s=lambda: 0):
+        backend.cut()
+        backend.b.send()
+        assert backend.a.receive(0.2) == "silence"
+    backend.heal()
+    assert backend.a.receive(30).startswith("data")
 
 
 @pytest.mark.parametrize("kills", [False, True], ids=["refuse", "kill in a cut"])
