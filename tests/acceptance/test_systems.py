@@ -34,7 +34,9 @@ def power_loss(cluster: Cluster) -> None:
         cluster.wait_for_writes(test_basics.MANY)
         old = cluster.power_loss(test_basics.leader_or_first(cluster))
         test_basics.wait_for_successor(cluster, old)
-        cluster.wait_for_writes(test_basics.MANY)
+        # With shards, each refusal moves the first clients on, so they spend most of their time on the silent node.
+        with cluster.run_clients(nodes=cluster.others(old), rate=test_basics.RATE):
+            cluster.wait_for_writes(test_basics.MANY)
 
 
 @pytest.mark.cluster(needs=["full_disk"])
